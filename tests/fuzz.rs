@@ -59,7 +59,7 @@ fn forwarded_request_decoders_survive_fuzzing() {
     fuzz("decode_requests", &corpus::batches(), 100_000, FIXED_BYTES, |input| {
         if let Ok(requests) = decode_requests(Bytes::copy_from_slice(input)) {
             let mut again = Vec::new();
-            encode_requests(&requests, model::version::NEWEST, &mut again);
+            encode_requests(&requests, &mut again);
             assert_eq!(decode_requests(again.into()), Ok(requests), "reads what it writes");
         }
     });
@@ -115,7 +115,7 @@ fn resp_parser_survives_fuzzing() {
                     Parsed::Request(request) => {
                         let requests = vec![request];
                         let mut frame = Vec::new();
-                        encode_requests(&requests, model::version::NEWEST, &mut frame);
+                        encode_requests(&requests, &mut frame);
                         assert_eq!(decode_requests(frame.into()), Ok(requests), "it is forwarded");
                     }
                     Parsed::Login(_) | Parsed::Shutdown { .. } => {}

@@ -175,11 +175,9 @@ pub(crate) fn batches() -> Vec<Vec<u8>> {
         while let protocol::Parsed::Request(request) = parser.next(&mut input) {
             requests.push(request);
         }
-        [model::version::COLLECTIONS, model::version::NEWEST].map(|version| {
-            let mut out = Vec::new();
-            encode_requests(&requests, version, &mut out);
-            out
-        })
+        let mut out = Vec::new();
+        encode_requests(&requests, &mut out);
+        out
     };
     let after = model::operation::EventId { revision: 9, number: 1 };
     let args = vec!["brpop".into(), "jobs".into(), "0".into()];
@@ -187,12 +185,12 @@ pub(crate) fn batches() -> Vec<Vec<u8>> {
     let polls = [
         Poll::Events(EventsPoll { prefixes: vec!["a/".into()], ..EventsPoll::default() }),
         Poll::Keys(KeysPoll { ticket: None, wait, hold, tag: 7, db: 1, args }),
-        Poll::Messages(MessagesPoll { port: "p".into(), origin: 6, after }),
+        Poll::Messages(MessagesPoll { port: "p".into(), after }),
         Poll::Changes(ChangesPoll { after: Some(after) }),
     ];
     let mut typed = Vec::new();
-    encode_requests(&polls.map(Into::into), model::version::NEWEST, &mut typed);
-    streams().into_iter().chain(txn_streams()).flat_map(parse).chain([typed]).collect()
+    encode_requests(&polls.map(Into::into), &mut typed);
+    streams().into_iter().chain(txn_streams()).map(parse).chain([typed]).collect()
 }
 
 pub(crate) fn forwards() -> Vec<Bytes> {
@@ -226,7 +224,7 @@ fn report(cluster: ClusterId, record: &MemberRecord) -> Report {
         unlinked: Vec::new(),
         standbys: vec![(ServerId(4), cluster::control::StandbyLag { ms: 150, bytes: 4096 })],
         slot_move: None,
-        newest_format: 3,
+        newest_format: 8,
         sentinels: Vec::new(),
         info: record.info.clone(),
         member: Some((cluster, id)),

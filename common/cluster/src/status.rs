@@ -62,7 +62,7 @@ pub struct Status {
     /// The servers by name. If several servers share a name, the live one is listed under that name
     /// and the others as `NAME#ID`, which is also how operators refer to them in orders.
     pub servers: BTreeMap<String, Server>,
-    /// The cluster's settings. Earlier releases have none.
+    /// The cluster's settings.
     #[serde(default)]
     pub settings: Vec<Shown>,
     /// How many voters the cluster should have.

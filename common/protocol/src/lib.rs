@@ -119,8 +119,8 @@ impl Protocol {
         Memcached::strip_end_line(relayed)
     }
 
-    /// Appends replies relayed from another node. If that node uses a format older than 6, the
-    /// causes of errors are inferred from the error texts.
+    /// Appends replies relayed from another node. If that node sent no causes of errors, they are
+    /// inferred from the error texts.
     #[inline]
     pub fn relay(self, Relayed { bytes, causes }: Relayed, out: &mut Replies) {
         if self == Protocol::Resp {

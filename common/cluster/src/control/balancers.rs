@@ -108,7 +108,7 @@ pub struct LbReport {
     /// Whether the sender cannot confirm yet that no other cluster has replaced this one as a shard.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub holds_clients: bool,
-    /// The counters of the sender's client port. Releases before format 8 send none.
+    /// The counters of the sender's client port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<LbPort>,
 }

@@ -73,8 +73,8 @@ pub enum Party {
         /// The incarnations of the server's data directory, oldest first and ending with the
         /// current one.
         incarnations: Vec<Incarnation>,
-        /// The state of the server's disk when its process started. Earlier releases may send
-        /// `None` before they have read their disk, which servers reject.
+        /// The state of the server's disk when its process started. Servers reject a caller that
+        /// sends `None`.
         disk: Option<Reached>,
     },
     /// A server that is not a member yet, and talks only to load balancers.
@@ -135,7 +135,7 @@ pub struct MemberInfo {
     pub incarnation: Option<Incarnation>,
     /// In the membership, whether the server is a standby: a learner that is never promoted, and
     /// never removed for being silent. In a report, whether the server was started with
-    /// `--standby`. Since version 6.
+    /// `--standby`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub standby: bool,
 }
@@ -298,10 +298,10 @@ pub enum ToLb {
     /// An operator's administrative request, for the leader to carry out.
     Operate(Order),
     /// Asks about the receiver's cluster on behalf of `store recover`. A server replies with
-    /// [`ToServer::Claim`], and a load balancer with [`ToServer::Meet`]. Since version 7.
+    /// [`ToServer::Claim`], and a load balancer with [`ToServer::Meet`].
     Survey,
     /// Asks the receiver to update its host's redis.conf or ACL file. A server replies with
-    /// [`ToServer::Operated`]. Since version 7.
+    /// [`ToServer::Operated`].
     Save(Box<Save>),
     /// The reply to [`ToServer::AskSettings`].
     Settings {
@@ -333,7 +333,7 @@ pub enum Order {
         /// another server.
         only_look: bool,
     },
-    /// Remove a silent load balancer from the list. Since version 5.
+    /// Remove a silent load balancer from the list.
     RemoveLb {
         /// The name of the load balancer.
         name: String,
@@ -343,7 +343,7 @@ pub enum Order {
         /// The new leader's name or id. Defaults to the most up-to-date voter.
         to: Option<String>,
     },
-    /// Make these members the voters, and all others standbys. Since version 6.
+    /// Make these members the voters, and all others standbys.
     Switchover {
         /// The names or ids of the new voters.
         to: Vec<String>,
@@ -457,11 +457,10 @@ pub enum ToServer {
     /// The outcome of an order, sent to the operator's command.
     Operated(OrderOutcome),
     /// A server's description of its cluster, sent to a rival cluster or to `store recover`. Two
-    /// clusters are rivals if they descend from the same cluster through `store recover`. Since
-    /// version 7.
+    /// clusters are rivals if they descend from the same cluster through `store recover`.
     Claim(Box<Claim>),
     /// Sent instead of a refusal to a server of a rival cluster, so that it can contact this
-    /// cluster's servers and decide with them which cluster keeps running. Since version 7.
+    /// cluster's servers and decide with them which cluster keeps running.
     Meet {
         /// The UDP addresses of the servers that the sender knows.
         servers: Vec<SocketAddr>,

@@ -30,7 +30,7 @@ pub enum ToPeer {
         /// The reply to pass on.
         answer: Box<ToLb>,
     },
-    /// Reports the sender's options to the leader. Since version 2.
+    /// Reports the sender's options to the leader.
     Options {
         /// The version of the sender's settings, once a leader has confirmed them.
         confirmed: Option<u64>,
@@ -56,46 +56,45 @@ pub enum ToPeer {
         is_unshared: bool,
     },
     /// Tells the leader that the sender cannot write its log. Repeated for as long as that lasts.
-    /// Since version 5.
     LogTrouble {
         /// Why the log cannot be written, or `None` once it can be written again.
         trouble: Option<Trouble>,
-        /// Whether the sender still has space for deletes. Since version 6.
+        /// Whether the sender still has space for deletes.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         takes_deletes: bool,
     },
     /// Tells the leader how much data the sender's disk can hold. Repeated while the data is near
-    /// that limit. Since version 7.
+    /// that limit.
     DiskLimit {
         /// The maximum size of the data for which the sender's disk has space.
         bytes: u64,
     },
-    /// Relays to the leader the report of a load balancer that cannot reach it. Since version 5.
+    /// Relays to the leader the report of a load balancer that cannot reach it.
     LbReport {
         /// The report.
         report: Box<LbReport>,
     },
-    /// Distributes the leader's list of load balancers. Since version 5.
+    /// Distributes the leader's list of load balancers.
     LbList {
         /// The leader's current list.
         list: LbList,
     },
     /// Tells the receiver that the leader is transferring leadership to it because the leader is
-    /// slow. Since version 6.
+    /// slow.
     TooSlow {
         /// The leader's term.
         term: u64,
     },
     /// Reports that the sender has met a rival: another cluster that descends from the same cluster
     /// through `store recover`. This cluster may have to yield to the rival, which means stopping
-    /// permanently. Since version 7.
+    /// permanently.
     Rival {
         /// The rival's description of itself.
         claim: Box<Claim>,
         /// Whether the sender has already yielded.
         is_decided: bool,
     },
-    /// Asks the leader to record that a rival cluster has stopped. Since version 7.
+    /// Asks the leader to record that a rival cluster has stopped.
     StoppedRival(StoppedRival),
     /// Measures network latency. The receiver replies with a [`ToPeer::Pong`].
     Ping {
@@ -112,7 +111,7 @@ pub enum ToPeer {
         /// How long the sender's own pings took to reach a majority, if the ping set `to_majority`.
         majority_us: Option<u64>,
     },
-    /// Asks for the receiver's clock readings. Sent by the leader. Since version 2.
+    /// Asks for the receiver's clock readings. Sent by the leader.
     AskTime {
         /// The leader's term.
         term: u64,

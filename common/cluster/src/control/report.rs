@@ -34,14 +34,13 @@ pub struct Report {
     pub commit_index: u64,
     /// The highest applied index.
     pub applied_index: u64,
-    /// The index up to which the log is synced. `None` for a server that is not a member yet, and
-    /// in reports from earlier releases.
+    /// The index up to which the log is synced. `None` for a server that is not a member yet.
     #[serde(default)]
     pub durable_index: Option<u64>,
     /// The committed membership.
     pub members: Vec<MemberRecord>,
     /// The version of the [`ServerList`](crate::discovery::ServerList) of the voters. This is 0 if
-    /// there are no voters, and in reports from earlier releases.
+    /// there are no voters.
     #[serde(default)]
     pub list_version: u64,
     /// The number of keys in the keystore.
@@ -128,8 +127,7 @@ pub struct Report {
     /// Why the server is not serving clients, if it cannot comply with the cluster's settings.
     #[serde(default)]
     pub closed: Option<String>,
-    /// The newest [format](model::version) that the server supports. Releases before format 3
-    /// report 0.
+    /// The newest [format](model::version) that the server supports.
     #[serde(default)]
     pub newest_format: u32,
     /// The voters to which the server has had no link for several seconds.
@@ -271,7 +269,7 @@ pub struct DriverCounts {
     pub watches: WatchCounts,
 }
 
-/// Statistics about a server's watches and its event history. Earlier releases report zeros.
+/// Statistics about a server's watches and its event history.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WatchCounts {
@@ -485,7 +483,7 @@ pub struct Queue {
     pub key: Option<String>,
     /// The number of elements.
     pub length: u64,
-    /// The queue's backlog. Servers before format 5 do not report it.
+    /// The queue's backlog.
     #[serde(default)]
     pub backlog: Option<Backlog>,
 }

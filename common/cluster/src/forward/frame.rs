@@ -28,8 +28,8 @@
 //!
 //! Integers are little-endian. `requests` has the format of [`encode_requests`]. `replies` are the
 //! bytes to send to the client, in order. "Done in part" also gives the number of requests that
-//! remain, and the number of keys that remain in the first of them ([`DeferredCount`]). Since
-//! version 6, batches from Redis clients get "answered" instead of either, which includes the
+//! remain, and the number of keys that remain in the first of them ([`DeferredCount`]). A batch
+//! with a Redis client's transaction gets "answered" instead of either, which includes the
 //! [causes](ErrorCause) of any errors among the replies.
 //!
 //! A *forwarder* (a load balancer, or a server that is not the leader) numbers each attempt to send
@@ -41,14 +41,12 @@
 //!
 //! A pace frame is also sent to the leader, and reports how fast the server is running.
 //!
-//! Since version 4, a progress frame tells forwarders that their batches are in a queue that is
-//! still moving. A syncing frame tells them that the batches are waiting for slow disks. Releases
-//! before version 7 interpret it as progress.
+//! A progress frame tells forwarders that their batches are in a queue that is still moving. A
+//! syncing frame tells them that the batches are waiting for slow disks.
 //!
-//! Since version 5, the reads, question and confirmation frames implement reads under a
-//! [`Mandate`]. Between a load balancer and a server, short frames may then also arrive on
-//! `Lane::Urgent`. A batch on that lane is a single read, and a batch on `Lane::Large` is a
-//! retransmission of such a read.
+//! The reads, question and confirmation frames implement reads under a [`Mandate`]. Between a load
+//! balancer and a server, short frames may also arrive on `Lane::Urgent`. A batch on that lane is a
+//! single read, and a batch on `Lane::Large` is a retransmission of such a read.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use model::operation::{OpenSession, Operation, put_fields};
@@ -56,7 +54,6 @@ use model::request::poll::{KeysReply, PollKind, PollReply};
 use model::request::{AckFormat, DeferredCount, Request, WriteIds};
 use model::response::Refusal;
 use model::transaction::Reply;
-use model::version::OLDEST;
 use protocol::memcached::parse_write_reply;
 use protocol::{ErrorCause, Relayed, Replies};
 
@@ -295,7 +292,7 @@ pub fn open_session(session: u64) -> Request {
 /// Encodes a [`ForwardFrame::Requests`] that opens `session`.
 pub fn encode_open_session(number: u64, session: u64, out: &mut impl BufMut) {
     encode_requests_header(number, &WriteIds::default(), out);
-    encode_requests(&[open_session(session)], OLDEST, out);
+    encode_requests(&[open_session(session)], out);
 }
 
 /// The replies to a forwarded batch, ready to be encoded for the forwarder.
@@ -305,7 +302,7 @@ pub struct BatchReply {
     pub left: DeferredCount,
     /// The replies to the requests that were executed.
     pub replies: Replies,
-    /// Whether the frame includes the causes of errors. See [`Request::accepts_error_causes`].
+    /// Whether the frame includes the causes of errors.
     pub has_causes: bool,
 }
 
@@ -559,7 +556,7 @@ mod tests {
             let encoded = frame(|out| {
                 encode_requests_header(7, &ids, out);
                 assert_eq!(out.len(), MAX_HEADER_BYTES);
-                encode_requests(&requests, OLDEST, out);
+                encode_requests(&requests, out);
             });
             match decode_forward(&encoded) {
                 Ok(ForwardFrame::Requests { number: 7, ids: decoded, requests: bytes }) => {

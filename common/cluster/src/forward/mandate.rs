@@ -44,8 +44,8 @@
 //! | A read turns out to write, or to need another server | The leader refuses, as the reply may be dropped. |
 //! | The followers do not reply | The leader is asked too, and confirms its term with a Raft round. |
 //!
-//! A read takes the normal path if it is sent to or relayed by a follower, if the leader uses
-//! leases or is the only voter, or if the leader or too many followers run an earlier release.
+//! A read takes the normal path if it is sent to or relayed by a follower, or if the leader uses
+//! leases or is the only voter.
 
 use ring::digest::{Context, SHA256};
 

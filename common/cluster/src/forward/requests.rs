@@ -13,19 +13,18 @@
 //! brackets is optional:
 //!
 //! ```text
-//! request          since version  fields
-//! get                             packed_keys
-//! write                           operation        (the same bytes that enter the log)
-//! meta write                      flags operation
-//! mg, me                          key flags
-//! listing                         count:u32 prefix after_key [flags]      (only `ml` has flags)
-//! stats                           argument
-//! answered                        close:u8 reply
-//! replied                      3  reply
-//! transaction                  3  form:u8 bits:u8 max_value_bytes:u32 key_prefix body
-//! transaction with origin      5  origin:u8 form:u8 bits:u8 max_value_bytes:u32
-//!                                 [delivery_tag:u64] key_prefix [acl_rules] body
-//! poll                         6  encoded_poll     (earlier versions get a transaction instead)
+//! request      fields
+//! get          packed_keys
+//! write        operation        (the same bytes that enter the log)
+//! meta write   flags operation
+//! mg, me       key flags
+//! listing      count:u32 prefix after_key [flags]      (only `ml` has flags)
+//! stats        argument
+//! answered     close:u8 reply
+//! replied      reply
+//! transaction  origin:u8 form:u8 bits:u8 max_value_bytes:u32 [delivery_tag:u64] key_prefix
+//!              [acl_rules] body
+//! poll         encoded_poll
 //! ```
 //!
 //! Other requests have no fields. Integers are little-endian. Decoded keys and values are slices of
@@ -39,14 +38,14 @@
 //!
 //! | Byte | Bit | Meaning if set |
 //! | --- | --- | --- |
-//! | `form` | 5 | The transaction is monitored. Since version 6. |
-//! | `form` | 6 | The user's ACL rules are present. Since version 6. |
-//! | `form` | 7 | Reads do not affect eviction ([`Transaction::peeks`]). Since version 5. |
+//! | `form` | 5 | The transaction is monitored. |
+//! | `form` | 6 | The user's ACL rules are present. |
+//! | `form` | 7 | Reads do not affect eviction ([`Transaction::peeks`]). |
 //! | `bits` | 0 | The transaction's scope is read-only. |
 //! | `bits` | 1 | The transaction gets a log entry. |
-//! | `bits` | 2 | The transaction is too large for version 3, and is not validated again. |
+//! | `bits` | 2 | The transaction needs long work, and is not validated again. |
 //! | `bits` | 3-6 | With bit 2, its [`Requirements`]: `state`, `interpreter`, `any_key`, `standalone`. |
-//! | `bits` | 7 | With an origin field: a delivery tag is present. Without: the origin is 4+. |
+//! | `bits` | 7 | A delivery tag is present. |
 
 use std::sync::Arc;
 
@@ -56,11 +55,8 @@ use model::limits::{MAX_BATCH_REQUESTS, MIN_SHARED_VALUE_BYTES, SizeLimits};
 use model::operation::{Operation, OperationError, check_packed, pack_key, put_fields};
 use model::request::poll::Poll;
 use model::request::{AckFormat, ItemFormat, Keys, List, ListFormat, Request};
-use model::response::Refusal;
 use model::transaction::{ReplyEncoding, Requirements, Scope, Transaction, TransactionError};
-use model::version::{
-    COLLECTIONS, DELIVERY_TAGS, NEWEST, NUMBERED_ORIGIN, POLLS, SCRIPT_CALLS, TRANSACTIONS,
-};
+use model::version::NEWEST;
 use protocol::{Replies, memcached};
 
 /// The bit of the kind byte that encodes a request's `noreply`, or an answered request's `silent`.
@@ -95,9 +91,8 @@ const META_ONLY_GET: u8 = 19;
 /// A get with [`ItemFormat::Typed`].
 const GET_TYPED: u8 = 20;
 const CACHEDUMP: u8 = 21;
-const TRANSACTION: u8 = 22;
 const REPLIED: u8 = 23;
-const TRANSACTION_WITH_ORIGIN: u8 = 24;
+const TRANSACTION: u8 = 24;
 const POLL: u8 = 25;
 
 /// The bit of a transaction's form byte that encodes [`Transaction::peeks`].
@@ -156,31 +151,30 @@ pub enum DecodeError {
     ),
 }
 
-/// Encodes a batch for a receiver that supports protocol `version`. Values must be shorter than 4
-/// GiB, which the parser ensures.
-pub fn encode_requests(requests: &[Request], version: u32, out: &mut impl BufMut) {
+/// Encodes a batch. Values must be shorter than 4 GiB, which the parser ensures.
+pub fn encode_requests(requests: &[Request], out: &mut impl BufMut) {
     out.put_u32_le(requests.len() as u32);
     for request in requests {
-        encode(request, version, out);
+        encode(request, out);
     }
 }
 
 /// Like [`encode_requests`], but the bodies of large transactions are not copied.
-pub fn encode_requests_shared(requests: &[Request], version: u32, out: &mut Replies) {
+pub fn encode_requests_shared(requests: &[Request], out: &mut Replies) {
     out.text.put_u32_le(requests.len() as u32);
     for request in requests {
         match request.transaction().filter(|it| it.body().len() >= MIN_SHARED_VALUE_BYTES) {
             Some(large) => {
-                put_transaction_head(large, version, &mut out.text);
+                put_transaction_head(large, &mut out.text);
                 out.share(large.body().clone());
             }
-            None => encode(request, version, &mut out.text),
+            None => encode(request, &mut out.text),
         }
     }
 }
 
 #[inline(always)]
-fn encode(request: &Request, version: u32, out: &mut impl BufMut) {
+fn encode(request: &Request, out: &mut impl BufMut) {
     let quiet = if request.noreply() { QUIET } else { 0 };
     match request {
         Request::Get { keys, form } => {
@@ -234,10 +228,10 @@ fn encode(request: &Request, version: u32, out: &mut impl BufMut) {
             }
         }
         Request::Transaction(transaction) => {
-            put_transaction_head(transaction, version, out);
+            put_transaction_head(transaction, out);
             out.put_slice(transaction.body());
         }
-        Request::Poll(poll) => put_poll(poll, version, out),
+        Request::Poll(poll) => put_poll(poll, out),
         Request::Replied(reply) => {
             out.put_u8(REPLIED);
             put_value(reply, out);
@@ -259,18 +253,8 @@ fn encode(request: &Request, version: u32, out: &mut impl BufMut) {
     }
 }
 
-/// Encodes a poll. For releases that predate polls, this encodes the equivalent transaction
-/// instead.
 #[inline(never)]
-fn put_poll(poll: &Poll, version: u32, out: &mut impl BufMut) {
-    if version < POLLS {
-        let too_large = |_| Request::answered(memcached::line_of(Refusal::TooLarge), false);
-        return encode(
-            &poll.transaction().map_or_else(too_large, Request::Transaction),
-            version,
-            out,
-        );
-    }
+fn put_poll(poll: &Poll, out: &mut impl BufMut) {
     let mut encoded = Vec::with_capacity(poll.bytes());
     poll.encode(&mut encoded);
     out.put_u8(POLL);
@@ -280,7 +264,7 @@ fn put_poll(poll: &Poll, version: u32, out: &mut impl BufMut) {
 /// Encodes the part of a transaction that precedes the bytes of its body. The module documentation
 /// describes the flags in `form` and `bits`.
 #[inline]
-fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl BufMut) {
+fn put_transaction_head(transaction: &Transaction, out: &mut impl BufMut) {
     let Transaction { form, max_value_bytes, scope, .. } = transaction;
     let Requirements { entry, long_work, state, interpreter, any_key, standalone } =
         transaction.needs();
@@ -291,20 +275,14 @@ fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl 
             bits |= u8::from(is_set) << bit;
         }
     }
-    let has_tag = transaction.delivery_tag != 0 && version >= DELIVERY_TAGS;
+    let has_tag = transaction.delivery_tag != 0;
     put_fields::<20>(out, |out| {
-        let origin = transaction.origin();
-        if version >= NUMBERED_ORIGIN {
-            let bits = bits | u8::from(has_tag) << 7;
-            let form = *form as u8 | if transaction.peeks { PEEKS } else { 0 };
-            let form = form | if scope.rules.is_some() { HAS_RULES } else { 0 };
-            let is_monitored = transaction.is_monitored && version >= SCRIPT_CALLS;
-            let form = form | if is_monitored { MONITORED } else { 0 };
-            out.put_slice(&[TRANSACTION_WITH_ORIGIN, origin as u8, form, bits]);
-        } else {
-            out.put_slice(&[TRANSACTION, *form as u8, bits | u8::from(origin >= COLLECTIONS) << 7]);
-        }
-        out.put_u32_le(SizeLimits::new(*max_value_bytes, version).string as u32);
+        let bits = bits | u8::from(has_tag) << 7;
+        let form = *form as u8 | if transaction.peeks { PEEKS } else { 0 };
+        let form = form | if scope.rules.is_some() { HAS_RULES } else { 0 };
+        let form = form | if transaction.is_monitored { MONITORED } else { 0 };
+        out.put_slice(&[TRANSACTION, transaction.origin() as u8, form, bits]);
+        out.put_u32_le(SizeLimits::new(*max_value_bytes, NEWEST).string as u32);
         if has_tag {
             out.put_u64_le(transaction.delivery_tag);
         }
@@ -405,9 +383,7 @@ impl Decoder<'_> {
                 };
                 Request::List(memcached::list(prefix, after, count, form))
             }
-            kind @ (TRANSACTION | TRANSACTION_WITH_ORIGIN) => {
-                Request::Transaction(self.transaction(kind)?)
-            }
+            TRANSACTION => Request::Transaction(self.transaction()?),
             POLL => Request::Poll(Box::new(
                 Poll::decode(&self.value()?).ok_or(DecodeError::Poll(self.index))?,
             )),
@@ -429,22 +405,15 @@ impl Decoder<'_> {
 
     /// Decodes a transaction. The module documentation describes the flags in `form` and `bits`.
     #[inline(always)]
-    fn transaction(&mut self, kind: u8) -> Result<Transaction, DecodeError> {
-        // Read the fixed-size header. The older kind has no origin field, only a bit that
-        // distinguishes version 3 from later versions.
-        let (origin, [form, bits, limit @ ..]) = if kind == TRANSACTION {
-            let head = self.array::<6>()?;
-            (if head[1] >> 7 == 0 { TRANSACTIONS } else { COLLECTIONS }, head)
-        } else {
-            let [origin, head @ ..] = self.array::<7>()?;
-            // Cap the origin at this node's version. This node may relay the transaction, and
-            // cannot vouch for commands that it does not know.
-            (NEWEST.min(origin.into()), head)
-        };
+    fn transaction(&mut self) -> Result<Transaction, DecodeError> {
+        let [origin, form, bits, limit @ ..] = self.array::<7>()?;
+        // Cap the origin at this node's version. This node may relay the transaction, and cannot
+        // vouch for commands that it does not know.
+        let origin = NEWEST.min(origin.into());
         let max_value_bytes = u32::from_le_bytes(limit) as usize;
 
         // Read the remaining fields, and strip the flags from `form` to get the reply form.
-        let has_tag = kind == TRANSACTION_WITH_ORIGIN && bits >> 7 != 0;
+        let has_tag = bits >> 7 != 0;
         let delivery_tag = if has_tag { u64::from_le_bytes(self.array()?) } else { 0 };
         let prefix = self.value()?;
         let rules = if form & HAS_RULES == 0 { None } else { Some(self.rules()?) };
@@ -543,7 +512,7 @@ mod tests {
 
     fn encoded(requests: &[Request]) -> Bytes {
         let mut frame = BytesMut::new();
-        encode_requests(requests, NEWEST, &mut frame);
+        encode_requests(requests, &mut frame);
         frame.freeze()
     }
 
@@ -683,15 +652,14 @@ mod tests {
             assert!(large.needs().long_work);
             let requests = [Request::Transaction(large), Request::Quit];
             let mut frame = Replies::default();
-            encode_requests_shared(&requests, NEWEST, &mut frame);
+            encode_requests_shared(&requests, &mut frame);
             assert!(frame.own_bytes() < 1000);
             assert!(decode_requests(frame.into_text().freeze()).unwrap() == requests, "{words:?}");
         }
     }
 
-    /// Encodes a batch that holds one transaction of `commands` `GET`s, for a receiver of
-    /// `version`.
-    fn forwarded(commands: usize, origin: u32, version: u32) -> Bytes {
+    /// Encodes a batch that holds one transaction of `commands` `GET`s.
+    fn forwarded(commands: usize, origin: u32) -> Bytes {
         let mut builder = Builder::default();
         (0..commands).for_each(|_| builder.then(&["get", "k"]));
         let body = builder.body(ReplyShape::Exec, 0);
@@ -699,35 +667,22 @@ mod tests {
             Transaction::with_origin(origin, body, ReplyEncoding::Resp3, 9).unwrap();
         transaction.scope = Scope { prefix: "k".into(), is_read_only: true, rules: None };
         let mut frame = Vec::new();
-        encode_requests(&[Request::Transaction(transaction)], version, &mut frame);
+        encode_requests(&[Request::Transaction(transaction)], &mut frame);
         frame.into()
     }
 
     #[test]
-    fn transaction_is_encoded_in_the_receivers_format() {
+    fn transaction_keeps_the_encoding_of_format_8() {
         let rest = b"\x09\0\0\0\x01\0\0\0k\x0b\0\0\0\x01\0\0\0\x02\x03get\x01k";
-        for (origin, version, head) in [
-            (3, 3, &[22, 2, 0x01][..]),
-            (3, 4, &[22, 2, 0x01]),
-            (4, 4, &[22, 2, 0x81]),
-            (5, 3, &[22, 2, 0x81]),
-            (5, 4, &[22, 2, 0x81]),
-            (3, 5, &[24, 3, 2, 0x01]),
-            (5, 5, &[24, 5, 2, 0x01]),
-        ] {
-            let expected = Bytes::from([&[1, 0, 0, 0], head, rest].concat());
-            assert_eq!(forwarded(1, origin, version), expected, "from {origin} to {version}");
-        }
-        assert_eq!(forwarded(10_001, 5, 4)[4..7], [22, 2, 0x8d]);
+        assert_eq!(forwarded(1, 8), [&[1, 0, 0, 0, 24, 8, 2, 0x01], &rest[..]].concat());
+        assert_eq!(forwarded(10_001, 8)[4..8], [24, 8, 2, 0x0d]);
     }
 
     #[test]
     fn origin_is_capped_at_the_version_of_each_relaying_node() {
-        for (origin, version, expected) in
-            [(3, 4, 3), (4, 4, 4), (5, 4, 4), (3, 5, 3), (4, 5, 4), (5, 5, 5), (255, 5, NEWEST)]
-        {
+        for (origin, expected) in [(8, 8), (255, NEWEST)] {
             for commands in [1, 10_001] {
-                let requests = decode_requests(forwarded(commands, origin, version)).unwrap();
+                let requests = decode_requests(forwarded(commands, origin)).unwrap();
                 assert_eq!(requests[0].transaction().unwrap().origin(), expected);
             }
         }

@@ -10,11 +10,6 @@ use super::finding::{Finding, Kind};
 use crate::control::{LbState, ListedLb, Trouble};
 use crate::status::{Said, Server, State, Status, Vote};
 
-/// The number of entries by which a server must lag to count as behind. This is only a fallback for
-/// leaders of earlier releases, which do not report `earlier_commit_index`. Reports are made at
-/// different times, so the number is larger than the number of entries written between two reports.
-const FAR_BEHIND_ENTRIES: u64 = 100_000;
-
 /// The time without a commit after which writes count as stalled. By then, they have missed their
 /// default deadline.
 const STALLED_AFTER_SECS: u64 = 5;
@@ -180,10 +175,7 @@ fn server_down(status: &Status, name: &str, was_stopped: bool) -> Finding {
 /// made their reports at different times.
 fn entries_behind(said: &Said, leader: &Said) -> Option<u64> {
     let entries = leader.commit_index.saturating_sub(said.applied_index);
-    let is_behind = match leader.condition.earlier_commit_index {
-        Some(earlier) => said.applied_index < earlier,
-        None => entries > FAR_BEHIND_ENTRIES,
-    };
+    let is_behind = said.applied_index < leader.condition.earlier_commit_index?;
     is_behind.then_some(entries)
 }
 

@@ -281,8 +281,6 @@ fn a_server_is_behind_if_it_lacks_what_was_committed_seconds_ago() {
     };
     assert_eq!(with(Some(1000), 1000), HEALTHY, "much is written between two reports");
     assert_eq!(with(Some(500_000), 499_999), ["server-behind srv-3"]);
-    assert_eq!(with(None, 499_000), HEALTHY);
-    assert_eq!(with(None, 1000), ["server-behind srv-3"]);
     let learner = cluster(4, &[1, 2, 3, 4], |_, report| {
         (report.members[3].voter, report.settings.wanted_voters) = (false, Some(3));
     });

@@ -140,18 +140,6 @@ pub struct Event<'a> {
 /// The bit for [`Event::omits_value`].
 const OMITS_VALUE: u8 = 0x80;
 
-/// The kinds of events that a watcher understands.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub enum EventFormat {
-    /// Events for strings and hashes, with their values.
-    V3,
-    /// Adds events for collections, without their elements.
-    V4,
-    /// Adds events for strings whose values are omitted.
-    #[default]
-    V5,
-}
-
 impl<'a> Event<'a> {
     /// The length of an encoded event, excluding its key and value.
     pub const HEADER_BYTES: usize = 41;
@@ -173,24 +161,6 @@ impl<'a> Event<'a> {
             // of the watched prefix.
             () => (self.kind.is_of_prefix() && prefix.starts_with(self.key))
                 .then_some(Event { key: prefix, ..self }),
-        }
-    }
-
-    /// Converts the event for a watcher that understands only `format`. An item that the watcher
-    /// cannot represent is reported as deleted.
-    #[must_use]
-    pub fn in_format(self, format: EventFormat) -> Self {
-        let has_no_fields = self.item_type == ItemType::Hash && self.value.is_empty();
-        let is_known = match format {
-            EventFormat::V3 => {
-                self.item_type.is_in_format_3() && !has_no_fields && !self.omits_value
-            }
-            EventFormat::V4 => !self.omits_value,
-            EventFormat::V5 => true,
-        };
-        match is_known {
-            true => self,
-            false => Event { id: self.id, ..Event::new(EventKind::Delete, self.db, self.key) },
         }
     }
 

@@ -24,7 +24,6 @@ use bytes::{Bytes, BytesMut};
 use crate::limits::MAX_LINE_BYTES;
 use crate::operation::{Fetch, Operation, Refresh, Touch, pack_key, packed_keys};
 use crate::transaction::{ReplyEncoding, Transaction};
-use crate::version::ERROR_CAUSES;
 use poll::Poll;
 
 /// A client request. Keys and values are slices of the received bytes.
@@ -262,23 +261,6 @@ impl Request {
     #[inline]
     pub fn poll(&self) -> Option<&Poll> {
         if let Request::Poll(poll) = self { Some(poll) } else { None }
-    }
-
-    /// Returns the oldest format version whose servers can read this request.
-    #[inline]
-    pub fn min_version(&self) -> u32 {
-        match self.transaction() {
-            Some(transaction) => transaction.min_version(),
-            None => self.poll().map_or(0, Poll::min_version),
-        }
-    }
-
-    /// Returns whether the request comes from a Redis client, and every node on its path accepts
-    /// typed error causes.
-    #[inline]
-    pub fn accepts_error_causes(&self) -> bool {
-        self.transaction()
-            .is_some_and(|it| it.form != ReplyEncoding::Packed && it.origin() >= ERROR_CAUSES)
     }
 
     /// Returns whether the request may take long to answer. Such a request is alone in its batch,

@@ -13,9 +13,6 @@
 //! which is its position in the queues, and the ID that each `$` resolved to. Later polls include
 //! this state. A waiter that finishes without a pop tells the leader that it *leaves* the queues.
 //!
-//! Before [`RECEIPTS`](crate::version::RECEIPTS), the first poll returns immediately with the same
-//! information, and the waiter must also leave explicitly after a pop.
-//!
 //! Polls change no data, so they can safely be lost or repeated. Only the pop decides who gets an
 //! element.
 

@@ -12,15 +12,12 @@
 //! acknowledged before the poll. To list items and then follow their changes, a client requests
 //! [`Page`]s of items and applies all events since the first page to them. Once it has passed the
 //! last page's revision, it has a consistent view of a single revision.
-//!
-//! A single event of an unknown type would make the entire reply unreadable, so a watcher receives
-//! only [events that it understands](crate::operation::Event::in_format).
 
 use bytes::{Bytes, BytesMut};
 
 use crate::commands::NO_PERMISSION;
 use crate::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_PREFIX_BYTES};
-use crate::operation::{EventFormat, Events};
+use crate::operation::Events;
 use crate::transaction::{Reply, ReplyEncoding, Scope, Transaction, put_single};
 
 pub(super) const MALFORMED: Reply = Reply::static_error("ERR the request of a watch is malformed");
@@ -34,9 +31,7 @@ pub struct ListItems {
     pub prefix: Bytes,
     /// The last key of the previous page.
     pub after: Option<Bytes>,
-    /// The kinds of events that the watcher understands.
-    pub format: EventFormat,
-    /// Whether only keys and types are requested. A format 3 server sends the values anyway.
+    /// Whether only keys and types are requested.
     pub skips_values: bool,
 }
 

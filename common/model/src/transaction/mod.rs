@@ -38,9 +38,8 @@ use bytes::{Bytes, BytesMut};
 use crate::commands::acl::{Denial, KeyUse};
 use crate::commands::draft::WRONG_TYPE;
 use crate::commands::{self, Access, Spec};
-use crate::limits::{MAX_COMMANDS, MAX_PLAIN_TRANSACTION_BYTES, MAX_TRANSACTION_ARGS, SizeLimits};
-use crate::operation::FIRST_HIGH_DB;
-use crate::version::{ACLS, HIGH_DATABASES, LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
+use crate::limits::{MAX_COMMANDS, MAX_TRANSACTION_ARGS, SizeLimits};
+use crate::version::NEWEST;
 use body::SHAPE_BITS;
 
 pub use crate::commands::draft::{
@@ -74,9 +73,6 @@ pub struct Transaction {
     /// Whether the transaction contains a `PUBLISH` or `SPUBLISH`. Only the client's node needs
     /// this.
     publishes: bool,
-    /// Whether the transaction contains a command that changes users, which older servers would
-    /// treat as an unknown read.
-    needs_acls: bool,
     /// Whether reads leave the items' usage data for eviction untouched, as with `CLIENT NO-TOUCH`.
     pub peeks: bool,
     /// Whether the reply should include the [`ScriptCalls`].
@@ -197,7 +193,6 @@ impl Transaction {
         let mut may_block = false;
         let mut has_one_key = false;
         let mut publishes = false;
-        let mut needs_acls = false;
 
         // Validate the body, and collect the requirements of its commands in the same pass.
         let conditions = parts.check(|command| {
@@ -209,7 +204,6 @@ impl Transaction {
                 needs.add(spec, command, parts.shape);
                 has_one_key = spec.has_one_key() && parts.shape == ReplyShape::Single;
                 publishes |= spec.publishes();
-                needs_acls |= spec.changes_users();
                 may_block = spec.may_block(command)
                     && parts.shape == ReplyShape::Single
                     && form != ReplyEncoding::Packed;
@@ -228,10 +222,10 @@ impl Transaction {
             needs.state = true;
         }
 
-        // A transaction within the limits of format 3 needs no further size check.
+        // Only a transaction that needs long work can exceed the size limits.
         needs.long_work = needs_long_work(commands, arg_count, body.len(), max_value_bytes);
         if needs.long_work {
-            let max_bytes = SizeLimits::new(max_value_bytes, origin).transaction;
+            let max_bytes = SizeLimits::new(max_value_bytes, NEWEST).transaction;
             if commands > MAX_COMMANDS || arg_count > MAX_TRANSACTION_ARGS || body.len() > max_bytes
             {
                 return Err(TransactionError::TooLarge(max_bytes));
@@ -244,7 +238,6 @@ impl Transaction {
             may_block,
             has_one_key,
             publishes,
-            needs_acls,
             is_logged_read: false,
             peeks: false,
             is_monitored: false,
@@ -292,7 +285,6 @@ impl Transaction {
             may_block,
             has_one_key: spec.has_one_key(),
             publishes: spec.publishes(),
-            needs_acls: spec.changes_users(),
             is_logged_read: false,
             peeks: false,
             is_monitored: false,
@@ -329,7 +321,6 @@ impl Transaction {
             may_block: false,
             has_one_key: false,
             publishes: false,
-            needs_acls: false,
             is_logged_read: false,
             peeks: false,
             is_monitored: false,
@@ -362,21 +353,6 @@ impl Transaction {
     #[inline]
     pub fn needs(&self) -> Requirements {
         self.needs
-    }
-
-    /// Returns the oldest format version whose servers accept this transaction, given its size, its
-    /// databases and its ACL rules.
-    pub fn min_version(&self) -> u32 {
-        let parts = self.parts();
-        if parts.db >= FIRST_HIGH_DB || parts.conditions().any(|it| it.db >= FIRST_HIGH_DB) {
-            return HIGH_DATABASES;
-        }
-        match self.needs.long_work {
-            _ if self.needs_acls || self.scope.rules.is_some() => ACLS,
-            false => TRANSACTIONS,
-            true if self.body.len() <= MAX_PLAIN_TRANSACTION_BYTES => LONG_WORK,
-            true => LARGE_VALUES,
-        }
     }
 
     /// Forces a read-only transaction to get a log entry, so that a retry gets the same reply.
@@ -633,7 +609,7 @@ impl Transaction {
     }
 }
 
-/// Returns whether a format 3 program would reject a transaction of this size as malformed.
+/// Returns whether a transaction of this size sets [`Requirements::long_work`].
 #[inline]
 fn needs_long_work(
     commands: usize,
@@ -643,8 +619,7 @@ fn needs_long_work(
 ) -> bool {
     commands > 10_000
         || arg_count > 100_000
-        || (bytes > 4 << 20
-            && bytes - (64 << 10) > SizeLimits::new(max_value_bytes, TRANSACTIONS).item)
+        || (bytes > 4 << 20 && bytes - (64 << 10) > SizeLimits::new(max_value_bytes, NEWEST).item)
 }
 
 // Tracked transactions. Their replies carry a `Footprint`, which lists the keys that they read or
@@ -661,8 +636,7 @@ impl Transaction {
         }
     }
 
-    /// Sets which keys the footprint reports. Only a cluster that supports
-    /// [`TRACKING`](crate::version::TRACKING) can read a tracked transaction.
+    /// Sets which keys the footprint reports.
     pub fn track(&mut self, tracked: Tracked) {
         let mut body = BytesMut::from(std::mem::take(&mut self.body));
         body[0] = body[0] & SHAPE_BITS | tracked as u8;

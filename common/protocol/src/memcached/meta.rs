@@ -179,8 +179,7 @@ pub(super) fn write_debug_line(
     out: &mut BytesMut,
 ) {
     out.put_slice(b"ME ");
-    // Also check the key itself, because load balancers of earlier releases do not forward the `b`
-    // flag.
+    // A key with a space or a newline would break the line, so it is encoded even without `b`.
     match has_flag(flags, b'b') || key.iter().any(|byte| matches!(byte, b' ' | b'\n')) {
         true => out.put_slice(STANDARD.encode(key).as_bytes()),
         false => out.put_slice(key),

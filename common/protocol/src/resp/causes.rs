@@ -1,18 +1,13 @@
-//! Infers the causes of errors from their texts. This is needed for replies from servers whose
-//! release predates data format 6, because they do not send causes.
+//! Infers the causes of errors from their texts, for replies that have no recorded causes.
 //!
-//! A script could return an error that looks like one of the store's refusals. Those releases add a
-//! marker to such an error, so an exact match always comes from the store itself.
+//! A script can return an error that looks like one of the store's refusals. An inferred
+//! [`ErrorCause::Refused`] must therefore be ignored if the error may come from a script.
 
 use bytes::Bytes;
 
 use super::scan;
 use crate::memcached;
 use crate::replies::{ErrorCause, Replies};
-
-/// The marker appended to a script error that a release before format 6 would otherwise mistake for
-/// a refusal.
-pub(super) const SCRIPT_ERROR_MARKER: &[u8] = b" (from a script)";
 
 /// Infers the cause of an error, which must be passed without its leading `-` and its line ending.
 pub(super) fn cause_of(error: &[u8]) -> Option<ErrorCause> {
@@ -26,8 +21,8 @@ pub(super) fn cause_of(error: &[u8]) -> Option<ErrorCause> {
     }
 }
 
-/// Returns the offset and cause of each store error among replies encoded by a release before
-/// format 6.
+/// Returns the offset and cause of each store error among replies that were relayed without
+/// causes. Such a batch had no transaction, so none of its replies comes from a script.
 pub(crate) fn causes_in(bytes: &Bytes) -> Vec<(usize, ErrorCause)> {
     let mut replies = Replies::default();
     replies.share(bytes.clone());

@@ -40,7 +40,7 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
     let form = request.transaction().map_or(ReplyEncoding::Resp2, |transaction| transaction.form);
     let start = out.len();
     match response {
-        Response::Replied(Reply::Error(line)) => put_error(request, line, out),
+        Response::Replied(Reply::Error(line)) => put_error(line, out),
         Response::Replied(reply) => {
             put_reply(reply, form, out);
             out.mark_successful(start);
@@ -95,16 +95,9 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
 /// Appends an error from a command or a script. The log stores replies without their causes, so a
 /// limit error is recognized by its code.
 #[cold]
-fn put_error(request: &Request, line: &[u8], out: &mut Replies) {
-    match causes::cause_of(line) {
-        Some(ErrorCause::Limit) => out.add_cause(0, ErrorCause::Limit),
-        // This error comes from a script, but has the text of a refusal. If the client's node runs
-        // an earlier release, it recognizes refusals by their text and would run the script again.
-        // Append a suffix, so that the text no longer matches.
-        Some(ErrorCause::Refused(_)) if !request.accepts_error_causes() => {
-            return put_line(b'-', &[line, causes::SCRIPT_ERROR_MARKER].concat(), &mut out.text);
-        }
-        Some(ErrorCause::Refused(_)) | None => {}
+fn put_error(line: &[u8], out: &mut Replies) {
+    if causes::cause_of(line) == Some(ErrorCause::Limit) {
+        out.add_cause(0, ErrorCause::Limit);
     }
     put_line(b'-', line, &mut out.text);
 }

@@ -146,13 +146,13 @@ fn relay_finds_old_release_refusals_but_not_lookalikes() {
 }
 
 #[test]
-fn script_errors_resembling_refusals_are_marked_for_old_releases() {
+fn script_error_that_resembles_a_refusal_has_no_cause() {
     let body = Builder::default().body(ReplyShape::Exec, 0);
-    let request =
-        Request::Transaction(Transaction::with_origin(5, body, ReplyEncoding::Resp2, 1).unwrap());
+    let request = Request::Transaction(Transaction::new(body, ReplyEncoding::Resp2, 1).unwrap());
     let mut out = Replies::default();
     Protocol::Resp.encode(&request, Response::Replied(&refusal(Refusal::Busy)), &mut out);
-    assert_eq!(text(out), "-TRYAGAIN busy, not executed (from a script)");
+    assert_eq!(out.count_causes(), 0);
+    assert_eq!(text(out), "-TRYAGAIN busy, not executed");
 }
 
 fn numbers(numbers: &[i64]) -> Reply {

@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, entry_fields, integer, stream_prefix};
 use model::limits::{MAX_READ_REPLY_BYTES, MAX_REPLY_BYTES, MAX_WATCHED_PREFIXES};
-use model::operation::{Event, EventFormat, EventId, Events};
+use model::operation::{Event, EventId, Events};
 use model::request::poll::{EventsPoll, EventsReply};
 use model::request::watch::{ListItems, Page, narrow_prefix};
 use model::transaction::{REPLY_TOO_LARGE, Reply, ReplyEncoding, Transaction};
@@ -148,7 +148,6 @@ impl Xread {
     /// Returns the command's first poll, which does not wait.
     pub fn poll(&self) -> EventsPoll {
         EventsPoll {
-            format: EventFormat::V5,
             db: self.db,
             prefixes: self.streams.iter().map(|stream| stream.prefix.clone()).collect(),
             after: self.streams.iter().map(Stream::after).min().unwrap_or_default(),

@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::limits::{LIST_DEADLINE, MAX_PREFIX_BYTES};
-use model::operation::EventFormat;
 use model::request::poll::{EventsPoll, EventsReply};
 use model::request::watch::{ListItems, Page};
 use model::transaction::{Reply, Transaction};
@@ -232,14 +231,7 @@ impl Source {
         count: u32,
         wait: Duration,
     ) -> Result<EventsReply, WatchError> {
-        let poll = EventsPoll {
-            db: self.db,
-            prefixes: self.prefixes.clone(),
-            after,
-            count,
-            wait,
-            format: EventFormat::V5,
-        };
+        let poll = EventsPoll { db: self.db, prefixes: self.prefixes.clone(), after, count, wait };
         let polled = self.request(poll.transaction(), wait, EventsReply::from_reply).await?;
 
         // Reject a reply unless its event ids increase strictly from `after` and do not pass the

@@ -1,5 +1,4 @@
-//! Encodes the answers to polls as packed replies, which is their representation in every format.
-//! Decoders ignore additional trailing elements.
+//! Encodes the answers to polls as packed replies. Decoders ignore additional trailing elements.
 //!
 //! ```text
 //! events    [events, through, is_current, at_risk_before, cluster]
@@ -9,9 +8,8 @@
 //! ```
 //!
 //! Each line shows the array that answers one kind of [poll](super). The elements correspond to the
-//! fields of the answer's struct. `knows_pop` is omitted if it is false, and `newest` if it is
-//! unknown. A waiter that leaves its queues gets `OK` instead, and a poll whose position is too old
-//! gets a `TOOOLD` error.
+//! fields of the answer's struct. `knows_pop` is omitted if it is false. A waiter that leaves its
+//! queues gets `OK` instead, and a poll whose position is too old gets a `TOOOLD` error.
 
 use super::{
     ChangedKey, ChangesReply, EventsReply, KeysReply, MessagesReply, PollKind, PollReply,
@@ -51,11 +49,8 @@ impl PollReply {
             PollReply::Left => Reply::OK,
             PollReply::Messages(answer) => Array(vec![Bulk(answer.encoded), Bulk(answer.cluster)]),
             PollReply::Missed => MISSED,
-            PollReply::Changes(changes) => {
-                let mut parts =
-                    vec![Bulk(changes.encoded), encode_id(changes.through), Bulk(changes.log)];
-                parts.extend(changes.newest.map(encode_id));
-                Array(parts)
+            PollReply::Changes(ChangesReply { encoded, through, log, newest }) => {
+                Array(vec![Bulk(encoded), encode_id(through), Bulk(log), encode_id(newest)])
             }
         }
     }
@@ -127,7 +122,7 @@ fn decode_messages_answer(parts: &[Reply]) -> Option<MessagesReply> {
 
 fn decode_changes_answer(reply: &Reply) -> Option<ChangesReply> {
     let Array(parts) = reply else { return None };
-    let [Bulk(encoded), through, Bulk(log), ..] = &parts[..] else { return None };
+    let [Bulk(encoded), through, Bulk(log), newest, ..] = &parts[..] else { return None };
     let mut rest = &encoded[..];
     while !rest.is_empty() {
         ChangedKey::decode(&mut rest)?;
@@ -136,7 +131,7 @@ fn decode_changes_answer(reply: &Reply) -> Option<ChangesReply> {
         encoded: encoded.clone(),
         through: decode_id(through)?,
         log: log.clone(),
-        newest: parts.get(3).and_then(decode_id),
+        newest: decode_id(newest)?,
     })
 }
 

@@ -1,10 +1,10 @@
-//! The encoding of polls in frames between nodes, used since format 6.
+//! The encoding of polls in frames between nodes.
 //!
 //! ```text
-//! events    0:u8 after:position db:u8 format:u8 count:number wait_ms:number prefixes:list
+//! events    0:u8 after:position db:u8 5:u8 count:number wait_ms:number prefixes:list
 //! keys      1:u8 db:u8 term:number ticket:number wait_ms:number hold_ms:number tag:number
 //!           args:list
-//! messages  2:u8 after:position origin:number port:bytes
+//! messages  2:u8 after:position version:number port:bytes
 //! changes   3:u8 [after:position]
 //! position  revision:number number:number
 //! list      (length:u32 bytes)*
@@ -13,6 +13,9 @@
 //! The first byte selects the kind of [`Poll`]. A `number` is a variable-length integer, and a
 //! field of type `bytes` is preceded by its length as a `number`. A `list` extends to the end of
 //! the input. Ticket 0 means that the poll has no ticket yet.
+//!
+//! This release ignores the constant in an events poll, and the sender's newest `version` in a
+//! messages poll. Servers of format 8 need both, or they withhold some events and messages.
 
 use std::time::Duration;
 
@@ -21,21 +24,17 @@ use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_
 
 use super::{ChangesPoll, EventsPoll, KeysPoll, MessagesPoll, Poll, QueueTicket};
 use crate::limits::MAX_POLL_WAIT;
-use crate::operation::{EventFormat, EventId};
+use crate::operation::EventId;
+use crate::version::NEWEST;
 
 impl Poll {
     /// Appends the encoded poll to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Poll::Events(EventsPoll { db, prefixes, after, count, wait, format }) => {
+            Poll::Events(EventsPoll { db, prefixes, after, count, wait }) => {
                 out.push(0);
                 put_position(*after, out);
-                let format = match format {
-                    EventFormat::V3 => 3,
-                    EventFormat::V4 => 4,
-                    EventFormat::V5 => 5,
-                };
-                out.extend([*db, format]);
+                out.extend([*db, 5]);
                 put_number(u64::from(*count), out);
                 put_number(wait.as_millis() as u64, out);
                 put_list(prefixes, out);
@@ -49,10 +48,10 @@ impl Poll {
                 }
                 put_list(args, out);
             }
-            Poll::Messages(MessagesPoll { port, after, origin }) => {
+            Poll::Messages(MessagesPoll { port, after }) => {
                 out.push(2);
                 put_position(*after, out);
-                put_number(u64::from(*origin), out);
+                put_number(NEWEST.into(), out);
                 put_bytes(port, out);
             }
             Poll::Changes(ChangesPoll { after }) => {
@@ -69,13 +68,7 @@ impl Poll {
         let poll = match take_u8(input)? {
             0 => Poll::Events(EventsPoll {
                 after: take_position(input)?,
-                db: take_u8(input)?,
-                format: match take_u8(input)? {
-                    3 => EventFormat::V3,
-                    4 => EventFormat::V4,
-                    5 => EventFormat::V5,
-                    _ => return None,
-                },
+                db: input.split_off(..2)?[0],
                 count: take_number(input)?.try_into().ok()?,
                 wait: take_duration(input)?,
                 prefixes: take_list(encoded, input)?,
@@ -92,11 +85,11 @@ impl Poll {
                 tag: take_number(input)?,
                 args: take_list(encoded, input)?,
             }),
-            2 => Poll::Messages(MessagesPoll {
-                after: take_position(input)?,
-                origin: take_number(input)?.try_into().ok()?,
-                port: encoded.slice_ref(take_bytes(input)?),
-            }),
+            2 => {
+                let after = take_position(input)?;
+                let _version = take_number(input)?;
+                Poll::Messages(MessagesPoll { after, port: encoded.slice_ref(take_bytes(input)?) })
+            }
             3 if input.is_empty() => Poll::Changes(ChangesPoll { after: None }),
             3 => Poll::Changes(ChangesPoll { after: Some(take_position(input)?) }),
             _ => return None,

@@ -1,9 +1,10 @@
-//! Encodes polls and listings as internal commands. Nodes older than format 6 and the client
-//! library send and expect this encoding, so it must not change in any way.
+//! Encodes polls and listings as internal commands. The client library and the links between
+//! shards send this encoding, so it must not change in any way.
 //!
 //! ```text
-//! changes.poll AFTER COUNT WAIT_MS PREFIX*
-//! changes.list PREFIX [AFTER]
+//! Changes.poll AFTER COUNT WAIT_MS PREFIX*
+//! Changes.list PREFIX [AFTER]
+//! CHANGES.list PREFIX [AFTER]
 //! waiters.poll TERM NUMBER WAIT_MS ARG*
 //! waiters.poll HOLD_MS 0 0 ARG+
 //! channels.poll PORT AFTER
@@ -13,10 +14,10 @@
 //! `waiters.poll` is the poll of a blocking command, whose name and arguments are the `ARG`s. In
 //! the first form, `TERM` and `NUMBER` are the waiter's ticket, which is its position in the
 //! queues. Without `ARG`s, the waiter leaves the queues. The second form is a first poll, which has
-//! no ticket yet. Format 4 servers ignore `HOLD_MS`.
+//! no ticket yet.
 //!
-//! A watcher indicates its event format through the capitalization of the command name, which
-//! servers of every format accept: `changes` for format 3, `CHANGES` for 4, and `Changes` for 5.
+//! Keep the capitalization of the names. `CHANGES.list` requests a listing without values, and
+//! servers of format 8 report all types of items only for the spellings above.
 
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use bytes::Bytes;
 use super::{ChangesPoll, EventsPoll, KeysPoll, MessagesPoll, Poll, QueueTicket};
 use crate::commands::integer;
 use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_PREFIXES};
-use crate::operation::{EventFormat, EventId};
+use crate::operation::EventId;
 use crate::request::waiter::{self};
 use crate::transaction::Reply::{self};
 use crate::transaction::{Args, ReplyEncoding, Transaction};
@@ -72,18 +73,8 @@ impl Poll {
         match self {
             Poll::Events(poll) => poll.transaction(),
             Poll::Keys(poll) => poll.transaction(),
-            Poll::Messages(MessagesPoll { port, after, origin }) => {
-                // Build the command, then label it with the port's format instead of this
-                // release's.
-                let command =
-                    transaction(0, &[MESSAGES.as_bytes(), port, after.to_string().as_bytes()])?;
-                Transaction::with_origin(
-                    *origin,
-                    command.body().clone(),
-                    command.form,
-                    command.max_value_bytes,
-                )
-                .map_err(|_| MALFORMED)
+            Poll::Messages(MessagesPoll { port, after }) => {
+                transaction(0, &[MESSAGES.as_bytes(), port, after.to_string().as_bytes()])
             }
             Poll::Changes(ChangesPoll { after: None }) => transaction(0, &[CHANGES.as_bytes()]),
             Poll::Changes(ChangesPoll { after: Some(after) }) => {
@@ -102,19 +93,13 @@ impl EventsPoll {
     pub fn transaction(&self) -> Result<Transaction, Reply> {
         let wait_ms = self.wait.min(MAX_POLL_WAIT).as_millis();
         let numbers = [self.after.to_string(), self.count.to_string(), wait_ms.to_string()];
-        let name = match self.format {
-            EventFormat::V3 => EVENTS,
-            EventFormat::V4 => "CHANGES.POLL",
-            EventFormat::V5 => "Changes.poll",
-        };
-        let mut words = vec![name.as_bytes()];
+        let mut words = vec![&b"Changes.poll"[..]];
         words.extend(numbers.iter().map(String::as_bytes));
         words.extend(self.prefixes.iter().map(|prefix| &prefix[..]));
         transaction(self.db, &words)
     }
 
     fn parse(transaction: &Transaction, words: Args<'_>) -> Result<Self, Reply> {
-        let format = format_of(words);
         let mut words = words.skip(1);
         let after = words.next().and_then(EventId::parse).ok_or(MALFORMED)?;
         let mut number = || u32::try_from(integer(words.next()?)?).ok();
@@ -126,8 +111,7 @@ impl EventsPoll {
         let prefixes = prefixes.collect::<Result<Vec<Bytes>, _>>()?;
 
         let wait = Duration::from_millis(wait_ms.into()).min(MAX_POLL_WAIT);
-        EventsPoll { db: transaction.parts().db, prefixes, after, count, wait, format }
-            .within_limits()
+        EventsPoll { db: transaction.parts().db, prefixes, after, count, wait }.within_limits()
     }
 }
 
@@ -172,13 +156,8 @@ impl MessagesPoll {
     fn parse(transaction: &Transaction, mut words: Args<'_>) -> Option<Self> {
         let port = transaction.body().slice_ref(words.nth(1)?);
         let after = EventId::parse(words.next()?)?;
-        // Check the scope here, because a port of an earlier release lets any user send this
-        // command.
-        transaction.scope.prefix.is_empty().then_some(MessagesPoll {
-            port,
-            after,
-            origin: transaction.origin(),
-        })
+        // The messages are not filtered, so a user who is confined to a prefix may not poll.
+        transaction.scope.prefix.is_empty().then_some(MessagesPoll { port, after })
     }
 }
 
@@ -196,8 +175,6 @@ impl ListItems {
     pub fn from_transaction(transaction: &Transaction) -> Option<Result<ListItems, Reply>> {
         let words = transaction.standalone_command("changes.list")?;
         let skips_values = { words }.next() == Some(WITHOUT_VALUES);
-        // Without values, pages are identical in formats 4 and 5.
-        let format = if skips_values { EventFormat::V5 } else { format_of(words) };
         let mut words = words.skip(1);
         let prefix = words.next();
         let after = words.next().map(Bytes::copy_from_slice);
@@ -207,7 +184,6 @@ impl ListItems {
             db: transaction.parts().db,
             prefix,
             after,
-            format,
             skips_values,
         }))
     }
@@ -218,23 +194,9 @@ impl ListItems {
     /// Returns an error reply if the prefix is so large that it exceeds the limits of a
     /// transaction.
     pub fn transaction(&self) -> Result<Transaction, Reply> {
-        let name = match self {
-            ListItems { format: EventFormat::V3, .. } => b"changes.list",
-            ListItems { skips_values: true, .. } => WITHOUT_VALUES,
-            ListItems { format: EventFormat::V4, .. } => b"CHANGES.LIST",
-            ListItems { format: EventFormat::V5, .. } => b"Changes.list",
-        };
+        let name = if self.skips_values { WITHOUT_VALUES } else { b"Changes.list" };
         let mut words = vec![name, &self.prefix];
         words.extend(self.after.as_deref());
         transaction(self.db, &words)
-    }
-}
-
-/// Returns the watcher's event format, as indicated by the capitalization of the command name.
-fn format_of(mut words: Args<'_>) -> EventFormat {
-    match words.next() {
-        Some([b'c', ..]) => EventFormat::V3,
-        Some([b'C', b'h', ..]) => EventFormat::V5,
-        _ => EventFormat::V4,
     }
 }

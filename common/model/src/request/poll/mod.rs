@@ -29,9 +29,8 @@ use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_
 use super::waiter::{BlockingCommand, replace_ids};
 use crate::commands::{Demand, Spec};
 use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_BYTES, MAX_WATCHED_PREFIXES};
-use crate::operation::{Event, EventFormat, EventId, Events, FIRST_HIGH_DB};
+use crate::operation::{Event, EventId, Events};
 use crate::transaction::Reply;
-use crate::version::{HIGH_DATABASES, TRANSACTIONS};
 
 /// How long the leader holds a client port's poll if there is nothing new.
 const PORT_POLL_WAIT: Duration = Duration::from_secs(1);
@@ -53,15 +52,6 @@ impl Poll {
     /// Returns whether only the leader can answer this poll.
     pub fn needs_leader(&self) -> bool {
         !matches!(self, Poll::Events(_))
-    }
-
-    /// Returns the oldest format version whose servers can read this poll.
-    pub fn min_version(&self) -> u32 {
-        match self {
-            Poll::Events(EventsPoll { db: FIRST_HIGH_DB.., .. })
-            | Poll::Keys(KeysPoll { db: FIRST_HIGH_DB.., .. }) => HIGH_DATABASES,
-            Poll::Events(_) | Poll::Keys(_) | Poll::Messages(_) | Poll::Changes(_) => TRANSACTIONS,
-        }
     }
 
     /// Returns the waiter's stage, or `None` if this is not the poll of a blocking command.
@@ -143,8 +133,6 @@ pub struct EventsPoll {
     /// How long the server may wait for an event, up to [`MAX_POLL_WAIT`]. The server may answer
     /// earlier.
     pub wait: Duration,
-    /// The kinds of events that the watcher understands.
-    pub format: EventFormat,
 }
 
 impl EventsPoll {
@@ -308,8 +296,6 @@ pub struct KeysReply {
 pub struct MessagesPoll {
     /// The name of the polling port.
     pub port: Bytes,
-    /// The newest format that the port supports.
-    pub origin: u32,
     /// The position of the last message that the port has received.
     pub after: EventId,
 }
@@ -347,8 +333,8 @@ pub struct ChangesReply {
     pub through: EventId,
     /// Identifies the log. Positions in different logs are not comparable.
     pub log: Bytes,
-    /// The newest position, after which there are no changes. A format 5 leader does not report it.
-    pub newest: Option<EventId>,
+    /// The newest position, after which there are no changes.
+    pub newest: EventId,
 }
 
 /// A key that has changed, in any database.

@@ -8,7 +8,6 @@ use crate::transaction::{Reply, ReplyEncoding, Transaction};
 
 fn poll(prefixes: &[&'static str]) -> EventsPoll {
     EventsPoll {
-        format: EventFormat::V3,
         db: 3,
         prefixes: prefixes.iter().map(|prefix| Bytes::from(*prefix)).collect(),
         after: EventId::end_of(u64::MAX),
@@ -26,8 +25,6 @@ fn parse(transaction: &Transaction) -> Option<Result<EventsPoll, Reply>> {
 
 #[test]
 fn polls_round_trip_in_binary_and_command_form() {
-    use EventFormat::{V3, V4, V5};
-
     use WaiterStage::{Joins, Leaves, Waits};
     let body = transaction(0, &[b"brpop", b"jobs", b"0"]).unwrap().body().clone();
     let pop = Transaction::new(body, ReplyEncoding::Resp2, 100).unwrap();
@@ -41,19 +38,13 @@ fn polls_round_trip_in_binary_and_command_form() {
         })
     };
     let after = EventId { revision: 9, number: 1 };
-    let events = |format| Poll::Events(EventsPoll { after, format, ..poll(&["a/"]) });
+    let events = Poll::Events(EventsPoll { after, ..poll(&["a/"]) });
     for (poll, text, stage) in [
-        (events(V3), "changes.poll 9-1 7 1500 a/", None),
-        (events(V5), "Changes.poll 9-1 7 1500 a/", None),
-        (events(V4), "CHANGES.POLL 9-1 7 1500 a/", None),
+        (events, "Changes.poll 9-1 7 1500 a/", None),
         (waiting(None), "waiters.poll 5 0 0 brpop jobs 0", Some(Joins)),
         (waiting(Some(ticket)), "waiters.poll 2 7 5 brpop jobs 0", Some(Waits)),
         (Poll::Keys(KeysPoll::leaving(&pop, ticket)), "waiters.poll 2 7 0", Some(Leaves)),
-        (
-            Poll::Messages(MessagesPoll { port: "p".into(), after, origin: 4 }),
-            "channels.poll p 9-1",
-            None,
-        ),
+        (Poll::Messages(MessagesPoll { port: "p".into(), after }), "channels.poll p 9-1", None),
         (Poll::Changes(ChangesPoll { after: None }), "changes.keys", None),
         (Poll::Changes(ChangesPoll { after: Some(after) }), "changes.keys 9-1", None),
     ] {
@@ -69,7 +60,21 @@ fn polls_round_trip_in_binary_and_command_form() {
 }
 
 #[test]
-fn answers_match_released_reply_format() {
+fn binary_polls_keep_the_fields_that_format_8_reads() {
+    let encoded = |poll: Poll| {
+        let mut encoded = Vec::new();
+        poll.encode(&mut encoded);
+        encoded
+    };
+    let after = EventId { revision: 9, number: 1 };
+    let events = EventsPoll { db: 3, after, count: 7, ..EventsPoll::default() };
+    assert_eq!(encoded(Poll::Events(events)), [0, 9, 1, 3, 5, 7, 0]);
+    let messages = MessagesPoll { port: "p".into(), after };
+    assert_eq!(encoded(Poll::Messages(messages)), [2, 9, 1, crate::version::NEWEST as u8, 1, b'p']);
+}
+
+#[test]
+fn answers_keep_their_reply_format() {
     use Reply::{Array, Boolean, Integer};
     let check = |kind, answer: PollReply, reply: Reply| {
         assert_eq!(PollReply::from_reply(kind, &reply).as_ref(), Some(&answer));

@@ -8,7 +8,7 @@ use collections::Tree;
 use model::commands::LIBRARIES;
 use model::commands::draft::Features;
 use model::operation::{CHANNELS_DB, DATABASES};
-use model::operation::{Db, EXPIRY_STEP_MS, Event, EventFormat, EventId, ItemView, Stamp};
+use model::operation::{Db, EXPIRY_STEP_MS, Event, EventId, ItemView, Stamp};
 use model::request::poll::{EventsPoll, TooOld};
 use model::response::{ItemSource, ItemWithUsage, MissReason};
 use model::settings::{ClusterSettings, KeyspaceEvents};
@@ -166,7 +166,7 @@ impl Keystore {
     /// Appends an event from the history to `out` in the form that watchers receive. Returns the
     /// work done in bytes, or `None` if the event's value is no longer available.
     pub fn encode_event(&self, event: Event<'_>, out: &mut Vec<u8>) -> Option<usize> {
-        self.history().encode_event(&self.data.keyspace.table, event, EventFormat::V5, out)
+        self.history().encode_event(&self.data.keyspace.table, event, out)
     }
 
     /// Returns the time of the next expiry or delayed flush, if watches or subscribers can observe

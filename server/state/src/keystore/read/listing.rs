@@ -344,11 +344,6 @@ impl ItemListing {
             let kind = EventKind::Set;
             let event =
                 Event { id, kind, db, key, item_type, flags, cas, deadline_ms, value, omits_value };
-
-            // Skip an item that the watcher's event format cannot express as a `Set`.
-            if event.in_format(self.list.format).kind != kind {
-                return false;
-            }
             let bytes = event.encoded_bytes();
             let is_full = self.encoded.len() + bytes > MAX_PAGE_BYTES && !self.encoded.is_empty();
             if !is_full {

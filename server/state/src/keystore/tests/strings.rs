@@ -1,8 +1,7 @@
 //! Compares strings in all their representations with a plain vector, using the commands of both
 //! protocols.
 
-use model::operation::{Event, EventFormat, EventKind, Events, Plain, Terms, lock_value};
-use model::request::poll::EventsPoll;
+use model::operation::{Event, EventKind, Events, Plain, Terms, lock_value};
 use model::transaction::Source;
 
 use super::trees::{NOW, apply, command, events, keystore, run, view, watching};
@@ -141,16 +140,10 @@ fn the_event_of_a_string_above_the_item_size_has_no_value() {
     let mut keystore = keystore();
     apply(&mut keystore, "setrange s 1048575 x");
     apply(&mut keystore, "append s x");
-    let seen = |format| {
-        let encoded = events(&keystore, &EventsPoll { format, ..watching("") });
-        let told = |it: Event<'_>| (it.kind, it.value.len(), it.omits_value);
-        Vec::from_iter(Events(&encoded).map(told))
-    };
-    let whole = (EventKind::Set, 1 << 20, false);
-    assert_eq!(seen(EventFormat::V5), [whole, (EventKind::Set, 0, true)]);
-    for older in [EventFormat::V3, EventFormat::V4] {
-        assert_eq!(seen(older), [whole, (EventKind::Delete, 0, false)]);
-    }
+    let encoded = events(&keystore, &watching(""));
+    let told = |it: Event<'_>| (it.kind, it.value.len(), it.omits_value);
+    let seen = Vec::from_iter(Events(&encoded).map(told));
+    assert_eq!(seen, [(EventKind::Set, 1 << 20, false), (EventKind::Set, 0, true)]);
 }
 
 #[test]

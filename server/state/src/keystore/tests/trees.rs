@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use collections::Entries;
 use model::limits::MAX_STRING_BYTES;
-use model::operation::{Event, EventFormat, EventKind, Events, ItemType};
+use model::operation::{Event, EventKind, Events, ItemType};
 use model::request::poll::EventsPoll;
 use model::transaction::{
     Aborted, Budget, Builder, CommandCallback, Interpreter, Reply, ReplyEncoding, ReplyShape,
@@ -219,20 +219,15 @@ fn lost_version_fails_only_the_watches_that_need_it() {
 }
 
 #[test]
-fn other_collections_have_no_value_and_are_deleted_for_watchers_of_format_3() {
+fn other_collections_have_no_value() {
     let mut keystore = keystore();
     let long = "v".repeat(600_000);
     apply(&mut keystore, &format!("rpush a 1; hset b f {long} g {long}; hset c f 1"));
-    let seen = |format| {
-        let encoded = events(&keystore, &EventsPoll { format, ..watching("") });
-        let told = |it: Event<'_>| (it.kind, it.item_type, it.value.len());
-        Vec::from_iter(Events(&encoded).map(told))
-    };
+    let encoded = events(&keystore, &watching(""));
+    let told = |it: Event<'_>| (it.kind, it.item_type, it.value.len());
+    let seen = Vec::from_iter(Events(&encoded).map(told));
     let set = |item_type, bytes| (EventKind::Set, item_type, bytes);
-    let small = set(ItemType::Hash, 4);
-    let deleted = (EventKind::Delete, ItemType::String, 0);
-    assert_eq!(seen(EventFormat::V4), [set(ItemType::List, 0), set(ItemType::Hash, 0), small]);
-    assert_eq!(seen(EventFormat::V3), [deleted, deleted, small]);
+    assert_eq!(seen, [set(ItemType::List, 0), set(ItemType::Hash, 0), set(ItemType::Hash, 4)]);
 }
 
 #[test]

@@ -77,7 +77,7 @@ proptest! {
         for request in run([&bytes[..]]) {
             // Every request that the parser accepts can be sent to another server.
             let mut frame = BytesMut::new();
-            ::cluster::forward::encode_requests(std::slice::from_ref(&request), model::version::NEWEST, &mut frame);
+            ::cluster::forward::encode_requests(std::slice::from_ref(&request), &mut frame);
             prop_assert_eq!(::cluster::forward::decode_requests(frame.freeze()), Ok(vec![request]));
         }
     }

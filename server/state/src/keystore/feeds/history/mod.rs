@@ -429,7 +429,7 @@ impl History {
         }
         [summary.first, summary.last] = [first, last].map(|event| {
             let mut encoded = Vec::new();
-            event.and_then(|event| self.encode_event(table, event, poll.format, &mut encoded));
+            event.and_then(|event| self.encode_event(table, event, &mut encoded));
             Bytes::from(encoded)
         });
         summary
@@ -474,9 +474,8 @@ impl History {
             if poll.matches(event) {
                 matched_revision = event.id.revision;
                 let before = encoded.len();
-                let work_bytes = self
-                    .encode_event(table, event, poll.format, encoded)
-                    .ok_or(TooOld { oldest: event.id })?;
+                let work_bytes =
+                    self.encode_event(table, event, encoded).ok_or(TooOld { oldest: event.id })?;
 
                 // Leave an event that overflows the page for the next excerpt, unless it is first.
                 if count > 0 && encoded.len() > MAX_PAGE_BYTES {

@@ -16,7 +16,7 @@ use collections::{
     Collection, DetachedNodes, Entries, Entry, MAX_LEAF_BYTES, Splice, Splices, Tree,
 };
 use model::commands::draft::common_ends;
-use model::operation::{Event, EventFormat, ItemType, ItemView};
+use model::operation::{Event, ItemType, ItemView};
 
 use super::History;
 use crate::keystore::items::{ItemRef, Table, hash};
@@ -326,11 +326,10 @@ impl History {
         &self,
         table: &Table,
         event: Event<'_>,
-        format: EventFormat,
         out: &mut Vec<u8>,
     ) -> Option<usize> {
         if !(event.item_type == ItemType::Hash || event.omits_value) || event.value != DEFERRED {
-            event.in_format(format).encode(out);
+            event.encode(out);
             return Some(0);
         }
         let (value, undone) = self.value_of(table, event)?;
