@@ -65,9 +65,6 @@ pub struct Batch {
     /// process, until the server accepts it. If the batch is dropped in that time, it is [given
     /// back](Batch::defer_all).
     pub is_direct: bool,
-    /// Whether the replies must fit in one frame, because the forwarder does not support long
-    /// frames.
-    pub needs_one_frame: bool,
     /// Whether the batch may wait beyond its time limit for a slow disk. False if the user chose
     /// the limit.
     pub waits_for_disk: bool,
@@ -206,9 +203,8 @@ impl FinishedBatch {
         memcached::parse_write_reply(&self.out.into_text())
     }
 
-    /// Returns the result of a batch with a single transaction whose reply is packed. For
-    /// compatibility with released versions, that reply is framed as a memcached data block, which
-    /// this method hides from the rest of the port.
+    /// Returns the result of a batch with a single transaction whose reply is packed. That reply
+    /// is framed as a memcached data block, which this method hides from the rest of the port.
     pub fn result_of_transaction(self) -> Result<Reply, Refusal> {
         match self.complete && !self.is_given_back() {
             true => memcached::parse_transaction_reply(self.out),
@@ -219,7 +215,7 @@ impl FinishedBatch {
     /// Converts this into the reply for the node that forwarded the batch.
     #[inline]
     pub fn into_forward_reply(self) -> BatchReply {
-        let has_causes = self.requests.iter().any(Request::accepts_error_causes);
+        let has_causes = Protocol::from_requests(&self.requests) == Protocol::Resp;
         BatchReply { left: self.left(), replies: self.out, has_causes }
     }
 
@@ -236,8 +232,8 @@ impl FinishedBatch {
 }
 
 impl Batch {
-    /// Creates a batch that returns to `origin`. A poll encoded as a transaction, as released
-    /// versions send it, is converted to a typed poll.
+    /// Creates a batch that returns to `origin`. A poll encoded as a transaction, as the client
+    /// library sends it, is converted to a typed poll.
     pub fn new(
         mut requests: Vec<Request>,
         out: BytesMut,
@@ -259,7 +255,6 @@ impl Batch {
             waited: Duration::ZERO,
             must_not_forward: false,
             is_direct: false,
-            needs_one_frame: false,
             waits_for_disk: true,
             follows: None,
             wants_place: false,

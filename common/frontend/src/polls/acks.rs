@@ -17,7 +17,6 @@ use std::time::Duration;
 use base::os::files::{Disk, FileSystem as _};
 use base::os::sync::locked;
 use model::request::settlements::Settlements;
-use model::response::Refusal;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -142,12 +141,8 @@ impl Acks {
         let Queue { waiting, sent, poller, .. } = &mut *locked(&self.0);
         let sent = std::mem::take(sent);
         match poller.as_mut().map(|poller| poller.handle_reply(now, finished)) {
-            // Retry, unless the cluster runs an earlier release, which does not keep popped
-            // elements.
-            Some(Outcome::Refused(why)) if why != Refusal::NotUpgraded => waiting.extend(sent),
-            Some(Outcome::Refused(_) | Outcome::Answered(_) | Outcome::Replied(_)) | None => {
-                *poller = None;
-            }
+            Some(Outcome::Refused(_)) => waiting.extend(sent),
+            Some(Outcome::Answered(_) | Outcome::Replied(_)) | None => *poller = None,
         }
     }
 

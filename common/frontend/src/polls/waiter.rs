@@ -412,8 +412,7 @@ impl Waiter {
                 self.is_in_outage = false;
                 return WaiterState::Polling;
             }
-            // Run the command itself, which produces a clearer error, for example from a server of
-            // an earlier release.
+            // Run the command itself, which produces a clearer error.
             _ if !self.was_empty => return WaiterState::Ready,
             error @ (Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_)) => {
                 return WaiterState::Done(Some(self.encode(&error.into_result())));

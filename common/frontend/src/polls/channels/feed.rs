@@ -36,9 +36,7 @@ use bytes::Bytes;
 use model::operation::{Audience, EventId, Messages, TopicKind};
 use model::request::channels::{OTHER_SHARD_PORT, Registration};
 use model::request::poll::{MessagesPoll, Poll, PollKind, PollReply};
-use model::response::Refusal;
 use model::transaction::{Reply, Transaction};
-use model::version::NEWEST;
 
 use super::subscribers::{
     DropReason, FeedId, Field, MAX_COUNTS, OWN_FEED, STEP_BYTES, SavedPosition, Subscribers,
@@ -242,7 +240,7 @@ impl Feed {
         }
         let cursor =
             self.cursor.as_mut().filter(|it| it.undelivered.is_empty() && it.poller.is_due(now))?;
-        let poll = MessagesPoll { port: self.port.clone(), after: cursor.after, origin: NEWEST };
+        let poll = MessagesPoll { port: self.port.clone(), after: cursor.after };
         Some((HubRequest::Poll(self.id), cursor.poller.send(Poll::Messages(poll))))
     }
 
@@ -285,16 +283,14 @@ impl Feed {
         Ok(())
     }
 
-    /// Handles the reply to a registration. Fails if the cluster does not support Pub/Sub.
+    /// Handles the reply to a registration.
     pub(super) fn handle_registered(
         &mut self,
         now: Duration,
         finished: FinishedBatch,
         subscribers: &Subscribers,
-    ) -> Result<(), DropReason> {
-        let Some(it) = self.registering.as_mut().filter(|it| it.poller.is_sent()) else {
-            return Ok(());
-        };
+    ) {
+        let Some(it) = self.registering.as_mut().filter(|it| it.poller.is_sent()) else { return };
         match it.poller.handle_reply(now, finished) {
             // The registration succeeded, and completes when its marker appears in the ring.
             Outcome::Replied(Reply::Integer(index)) => {
@@ -304,17 +300,9 @@ impl Feed {
             // The registration carried only changes, but the cluster has dropped the port and no
             // longer has the counts that they update.
             Outcome::Replied(Reply::Nil) => self.restart_registration(subscribers),
-            // The port's own cluster rejects the first registration, which is taken to mean that it
-            // does not support Pub/Sub yet. In all other cases, a rejection is retried.
-            Outcome::Replied(_) | Outcome::Refused(Refusal::NotUpgraded)
-                if self.cursor.is_none() && self.id == OWN_FEED =>
-            {
-                return Err(DropReason::NotUpgraded);
-            }
             // The poller retries the registration.
             Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_) => {}
         }
-        Ok(())
     }
 
     /// Returns the index of the last log entry whose messages this port will never need again.

@@ -187,7 +187,9 @@ impl Hub {
     pub(super) fn handle_reply(&mut self, now: Duration, to: HubRequest, finished: FinishedBatch) {
         let Some(feed) = self.feeds.iter_mut().find(|feed| feed.id == to.feed()) else { return };
         let result = match to {
-            HubRequest::Registration(_) => feed.handle_registered(now, finished, &self.subscribers),
+            HubRequest::Registration(_) => {
+                return feed.handle_registered(now, finished, &self.subscribers);
+            }
             HubRequest::Poll(_) => feed.handle_polled(now, finished, &self.subscribers),
         };
         if let Err(why) = result {

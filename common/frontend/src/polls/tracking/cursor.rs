@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::operation::EventId;
 use model::request::poll::{ChangedKey, ChangesPoll, ChangesReply, Poll, PollKind, PollReply};
-use model::response::Refusal;
 
 use super::caches::Caches;
 use crate::batch::FinishedBatch;
@@ -21,9 +20,6 @@ use crate::polls::poller::{Call, Outcome, Poller};
 /// other clients may be writing meanwhile. This repeats while the silence lasts. A failover takes
 /// less time.
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The interval between polls to a cluster that has not been upgraded yet.
-const UPGRADE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum number of changes and invalidations processed in one step.
 const MAX_WORK_PER_STEP: usize = 4096;
@@ -87,18 +83,12 @@ impl Cursor {
         finished: FinishedBatch,
         caches: &mut Caches,
     ) {
-        match self.poller.handle_reply(now, finished) {
-            Outcome::Answered(PollReply::Changes(next)) => self.advance(now, next, caches),
-            Outcome::Refused(why) if why != Refusal::NotUpgraded => return,
-            // A server runs an earlier release.
-            Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_) => {
-                self.poller.repeat(now + UPGRADE_POLL_INTERVAL);
-                if self.last.take().is_some() {
-                    caches.leave_log();
-                }
-            }
+        // After any other outcome, the poller repeats the poll.
+        if let Outcome::Answered(PollReply::Changes(next)) = self.poller.handle_reply(now, finished)
+        {
+            self.advance(now, next, caches);
+            self.start(caches);
         }
-        self.start(caches);
     }
 
     /// Accepts the reply `next`. If it does not continue the previous reply, invalidates all caches
@@ -219,10 +209,7 @@ impl Fences {
             .and_then(|it| PollReply::from_reply(PollKind::Changes, &it))
         {
             Some(PollReply::Changes(answer)) if answer.log == log => {
-                // A leader with format version 5 does not report the newest change, so there is
-                // nothing to wait for.
-                let awaited = answer.newest.map(|newest| (newest, answer.through.revision));
-                self.awaited = Some(awaited.unwrap_or_default());
+                self.awaited = Some((answer.newest, answer.through.revision));
             }
             _ => {
                 if !self.waiting.is_empty() {

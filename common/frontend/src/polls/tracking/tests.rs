@@ -60,8 +60,12 @@ impl World {
             ChangedKey { index, key, is_prefix: name.ends_with('*') }.encode(&mut encoded);
         }
         let through = EventId::end_of(index);
-        let answer =
-            ChangesReply { encoded: encoded.into(), through, log: self.log.clone(), newest: None };
+        let answer = ChangesReply {
+            encoded: encoded.into(),
+            through,
+            log: self.log.clone(),
+            newest: through,
+        };
         self.answer(Ok(PollReply::Changes(answer).into_reply()));
     }
 }
@@ -199,20 +203,6 @@ fn no_reply_from_another_log_stays_cached() {
         reply(&cache, index, &["a"], &[]);
         world.change(index + 1, &["a"]);
         assert_eq!(told(&cache), "a");
-    }
-}
-
-#[test]
-fn nothing_stays_cached_until_the_cluster_is_upgraded() {
-    for answer in [Err(Refusal::NotUpgraded), Ok(Reply::error("ERR unknown command"))] {
-        let mut world = World::default();
-        let cache = world.join(reads());
-        world.answer(answer);
-        assert!(!cache.must_wait() && cache.epoch().is_none());
-        reply(&cache, 0, &[], &[]);
-        assert_eq!(told(&cache), "*");
-        world.change(10, &[]);
-        assert!(told(&cache) == "*" && cache.epoch().is_some());
     }
 }
 

@@ -210,13 +210,9 @@ fn a_user_gets_only_the_notifications_of_its_keys() {
 #[test]
 fn subscriber_that_would_miss_a_message_is_dismissed() {
     let mut world = World::new();
-    let early = world.subscribe("", &["a"]);
-    world.answer_registration(Err(Refusal::NotUpgraded));
-    assert_eq!(early.take().unwrap_err(), DropReason::NotUpgraded);
-
     let [slow, quick] = [(); 2].map(|()| world.subscribe("", &["a"]));
-    assert_eq!(world.register(), "2 all channels a 2");
-    world.deliver(&[(PORT, "2")]);
+    assert_eq!(world.register(), "1 all channels a 2");
+    world.deliver(&[(PORT, "1")]);
     for _ in 0..8 {
         world.deliver(&[("a", &"x".repeat(MAX_UNREAD_MESSAGE_BYTES / 8))]);
         quick.take().unwrap();
