@@ -29,7 +29,7 @@ pub struct Settings {
     pub cluster_to_form: ClusterId,
     /// The initial version of the rotation, the list of servers that clients should use.
     ///
-    /// The version must not decrease across restarts. If the servers run an earlier release,
+    /// The version must not decrease across restarts. Until a server has reported its list,
     /// `config get cluster` returns this version, and its clients ignore a list unless its version
     /// is higher than the last one they saw.
     pub config_version: u64,

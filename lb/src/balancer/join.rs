@@ -13,12 +13,10 @@ use std::time::Duration;
 
 use cluster::control::{MemberRecord, ToServer, Waiting};
 use cluster::ids::{FolderId, ServerId};
-use model::version::STANDBYS;
 
 use super::{Balancer, Output};
 use crate::cluster::bootstrap::{BOOTSTRAP_WAIT, Decision};
 use crate::cluster::events::Severity;
-use crate::cluster::leader::known_leader;
 use crate::cluster::registry::{Entry, FailedProbe, LinkId, RepeatedRequest};
 
 /// The interval at which a request is repeated until its effect is visible.
@@ -92,11 +90,6 @@ impl Balancer {
         }
         let place = match (place, leader) {
             (Some(place), _) => place,
-            (None, Some(_)) if entry.report.info.standby && !self.leader_supports_standbys() => {
-                return JoinStep::Wait(Waiting::for_what(
-                    "all servers to run a release that has standbys",
-                ));
-            }
             (None, Some(leader)) => return JoinStep::Admission { leader },
             // Use the saved state only until a member of the cluster has reported a membership.
             (None, None) => match self.persistence.known().voter(folder) {
@@ -122,21 +115,7 @@ impl Balancer {
 
     /// Returns the member's id and the newest format it supports, if it has reported one.
     fn format_of(&self, member: &MemberRecord) -> Option<(ServerId, u32)> {
-        let format = self.registry.get(member.info.folder)?.report.newest_format;
-        (format > 0).then_some((member.id, format))
-    }
-
-    /// Returns whether the leader supports standbys. If the leader is only reachable through a
-    /// relaying server, that server is checked instead.
-    ///
-    /// An earlier release would drop the standby flag from an admission request, and the new server
-    /// would become a voter.
-    pub(super) fn leader_supports_standbys(&self) -> bool {
-        let Some(leading) = self.cluster().and_then(|it| known_leader(&self.registry, it)) else {
-            return false;
-        };
-        let is_new = |entry: &Entry| entry.report.newest_format >= STANDBYS;
-        leading.entry.or_else(|| leading.relay()).is_some_and(is_new)
+        Some((member.id, self.registry.get(member.info.folder)?.report.newest_format))
     }
 
     /// Returns the initial membership if the member `place` is one of the initial voters, or an
@@ -366,8 +345,6 @@ impl Balancer {
                 None if self.registry.is_dismissed(cluster, &entry.report.info) => {
                     dismissed.push((link, entry.name().to_owned()));
                 }
-                // A leader of an earlier release would make this standby a voter, so wait.
-                None if entry.report.info.standby && !self.leader_supports_standbys() => {}
                 // The server has moved, or was dropped from the membership while it was absent.
                 Some(_) | None => {
                     let admit = entry.admit_request(self.registry.dismissed(cluster));

@@ -101,13 +101,11 @@ impl Balancer {
         self.send_refusal(link, who, why, false);
     }
 
-    /// Returns whether the report comes from a server of a rival cluster, and that server's release
-    /// can negotiate with our servers over which cluster survives. Two clusters are rivals if they
-    /// descend from the same cluster through `store recover`.
+    /// Returns whether the report comes from a server of a rival cluster. Two clusters are rivals
+    /// if they descend from the same cluster through `store recover`.
     pub(super) fn is_rival(&self, report: &Report) -> bool {
         let both = self.cluster().zip(report.member);
-        report.newest_format >= model::version::RIVALS
-            && both.is_some_and(|(ours, (theirs, _))| ours.is_rival_of(theirs))
+        both.is_some_and(|(ours, (theirs, _))| ours.is_rival_of(theirs))
     }
 
     /// Refers a server of a rival cluster to this cluster's servers. A refusal would stop the

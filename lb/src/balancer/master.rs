@@ -47,9 +47,6 @@ pub(super) struct MasterTracker {
     port: Option<LbPort>,
     /// The list of load balancers, merged from the servers' reports.
     list: LbList,
-    /// Whether the most recently reached leader maintains the list of load balancers. Leaders of
-    /// earlier releases do not.
-    pub(super) leader_keeps_list: bool,
     /// The time of the last report that showed a route to a leader.
     had_leader_at: Duration,
     /// The last time at which the master was not undecided.
@@ -167,8 +164,7 @@ impl Balancer {
     pub fn awaits_listing(&self) -> bool {
         let own = self.own_listing();
         let listed = self.master_tracker.list.balancers.iter().find(|lb| lb.is(&own));
-        self.master_tracker.leader_keeps_list
-            && self.link_to_leader().is_some()
+        self.link_to_leader().is_some()
             && listed.map_or(LbState::Stopped, |lb| lb.state) != own.state
     }
 
@@ -176,7 +172,7 @@ impl Balancer {
     /// to be running.
     pub fn master_to_watch(&self) -> Option<SocketAddr> {
         let master = self.master_tracker.list.master().filter(|lb| lb.state == LbState::Live)?;
-        let follows_list = self.master_tracker.leader_keeps_list && !self.serves_only_its_host();
+        let follows_list = !self.serves_only_its_host();
         (follows_list && master.client != self.settings.client).then_some(master.client)
     }
 
@@ -229,11 +225,10 @@ impl Balancer {
         // `hop` is the leader, or the server that relays messages to it.
         if let Some(hop) = members().find(|entry| entry.link.is_some() && entry.link == to_leader) {
             own.had_leader_at = own.had_leader_at.max(hop.last_heard);
-            own.leader_keeps_list = hop.report.lb_list.is_some();
         }
 
         // Report periodically, and immediately if our state or the link to the leader has changed.
-        // Servers of earlier releases report no list and are skipped.
+        // A server that has only just started reports no list yet, and is skipped.
         if own.last_report.is_none_or(|(at, via)| via != to_leader || now >= at + REPORT_INTERVAL) {
             let listeners = members().filter(|entry| entry.report.lb_list.is_some());
             let links: Vec<_> = listeners.filter_map(|entry| entry.link).collect();
@@ -303,9 +298,7 @@ impl Balancer {
     }
 
     fn find_master(&self) -> Master {
-        let MasterTracker {
-            list, leader_keeps_list, had_leader_at, last_master, gone_master, ..
-        } = &self.master_tracker;
+        let MasterTracker { list, had_leader_at, gone_master, .. } = &self.master_tracker;
         let own = self.settings.client;
         // After `LB_SILENCE_TIMEOUT` without contact, the leader marks this load balancer as silent
         // and may choose another master. Stop naming a master after the same time, so that
@@ -320,16 +313,6 @@ impl Balancer {
         }
         if self.serves_only_its_host() {
             return Master::At(own);
-        }
-
-        // A leader of an earlier release chooses no master. Keep the previous one as long as a
-        // server is still linked to it.
-        if !leader_keeps_list {
-            let live = self.registry.iter().filter(|entry| entry.is_live());
-            let mut linked = live.flat_map(|entry| &entry.report.sentinels);
-            return Master::At(
-                last_master.filter(|at| linked.any(|it| it.client == *at)).unwrap_or(own),
-            );
         }
 
         match list.master() {

@@ -42,7 +42,6 @@ use cluster::discovery::ServerList;
 use cluster::ids::{ClusterId, FolderId, ServerId};
 use model::limits::{LEADER_UNREACHABLE_AFTER, SERVER_SILENCE_TIMEOUT};
 use model::settings::READS;
-use model::version::NEWEST;
 
 use crate::cluster::discovery::{self, View};
 use crate::cluster::events::{Events, Kind, Severity};
@@ -406,11 +405,6 @@ impl Balancer {
         self.routes = leading.as_ref().map_or_else(Routes::default, |leading| Routes {
             leader: leading.entry.and_then(|leader| leader.link),
             servers: leading.servers().into_iter().filter_map(|server| server.link).collect(),
-            version: leading
-                .servers()
-                .iter()
-                .map(|it| it.report.newest_format)
-                .fold(NEWEST, u32::min),
             quorum: Quorum::of(leading, reads.as_deref() == Some("lease")),
             holds_clients: self.holds_clients(),
         });

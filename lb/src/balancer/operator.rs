@@ -116,15 +116,6 @@ impl Balancer {
             let outcome = OrderOutcome::Pending("no server leads".to_owned());
             return self.send(from, ToServer::Operated(outcome));
         };
-        if matches!(wanted, Order::RemoveLb { .. }) && !self.master_tracker.leader_keeps_list {
-            let why = "the leader runs an earlier release, which keeps no list of load balancers";
-            return self.send(from, ToServer::Operated(OrderOutcome::Refused(why.to_owned())));
-        }
-        if matches!(wanted, Order::Switchover { .. }) && !self.leader_supports_standbys() {
-            let why = "the leader runs an earlier release: restart all servers with the new one \
-                     first";
-            return self.send(from, ToServer::Operated(OrderOutcome::Refused(why.to_owned())));
-        }
 
         // Forward the order under a new number, which the leader's reply will carry.
         self.operators.next_number += 1;

@@ -48,8 +48,7 @@ impl View {
     }
 }
 
-/// Returns the newest list that a server of `cluster` has reported. Servers of earlier releases
-/// report no list.
+/// Returns the newest list that a server of `cluster` has reported.
 pub(crate) fn newest_list(registry: &Registry, cluster: ClusterId) -> Option<ServerList> {
     let members = registry.iter().filter(|entry| entry.id_in(cluster).is_some());
     let newest = members.map(|entry| &entry.report).max_by_key(|report| report.list_version)?;

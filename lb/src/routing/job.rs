@@ -164,12 +164,6 @@ impl Job {
         (self.end - self.cursor) as u64
     }
 
-    /// Returns whether the slice contains a request that a server of this `version` would consider
-    /// malformed.
-    pub(super) fn needs_version_above(&self, version: u32) -> bool {
-        self.slice().iter().any(|it| it.min_version() > version)
-    }
-
     /// Returns whether the slice is a poll, which the server deliberately holds until it has a
     /// result.
     pub(super) fn is_poll(&self) -> bool {

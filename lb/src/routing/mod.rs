@@ -54,7 +54,6 @@ use frontend::Wait;
 use model::limits::MAX_ROUTED_BYTES;
 use model::request::DeferredCount;
 use model::response::Refusal;
-use model::version::HIGH_DATABASES;
 use transport::SendError;
 
 use crate::cluster::registry::LinkId;
@@ -397,10 +396,6 @@ impl<W: Wire> Router<W> {
         if job.is_abandoned() {
             return self.abandon(job, Refusal::NoLeader);
         }
-        let version = self.routes.version;
-        if version < HIGH_DATABASES && job.needs_version_above(version) {
-            return self.abandon(job, Refusal::NotUpgraded);
-        }
         if self.outlives_deadline(now, &job) {
             job.renew_deadline(now);
         }
@@ -431,15 +426,10 @@ impl<W: Wire> Router<W> {
             job.send_mode = SendMode::Normal;
             Ok(())
         } else if self.routes.is_quorum_leader(over) && job.is_plain_read() {
-            self.reads.send(now, (over, link), number, &mut job, is_alone, version)
+            self.reads.send(now, (over, link), number, &mut job, is_alone)
         } else {
             job.send_mode = SendMode::Normal;
-            wire::send_slice(
-                link,
-                |out| forward::encode_requests_header(number, &ids, out),
-                &job,
-                version,
-            )
+            wire::send_slice(link, |out| forward::encode_requests_header(number, &ids, out), &job)
         };
 
         match sent {

@@ -72,7 +72,6 @@ impl Reads {
         number: u64,
         job: &mut Job,
         is_alone: bool,
-        version: u32,
     ) -> Result<(), SendError> {
         let questions =
             self.questions.as_mut().filter(|it| it.saves_round_trip() && !self.is_refused);
@@ -97,7 +96,7 @@ impl Reads {
         let mut fits = || {
             frame.clear();
             head(frame);
-            forward::encode_requests(job.slice(), version, frame);
+            forward::encode_requests(job.slice(), frame);
             frame.len() <= MAX_DATAGRAM_BYTES
         };
         if is_lone && job.bytes() <= MAX_DATAGRAM_BYTES && fits() {
@@ -105,7 +104,7 @@ impl Reads {
             self.lone =
                 Some(LoneRead { link: over, number, retry_at: now + LONE_READ_RETRY_DELAY });
         } else {
-            send_slice(link, head, job, version)?;
+            send_slice(link, head, job)?;
         }
         if let Some(questions) = questions {
             questions.add_read(number);

@@ -7,24 +7,20 @@ use std::collections::BTreeMap;
 
 use cluster::forward::Mandate;
 use cluster::ids::ServerId;
-use model::version::{MANDATES, NEWEST};
 
 use crate::cluster::leader::KnownLeader;
-use crate::cluster::registry::{Entry, LinkId};
+use crate::cluster::registry::LinkId;
 use crate::config::Policy;
 
 /// The links on which requests may be sent.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Routes {
     /// The leader's own link, if it is open.
     pub(crate) leader: Option<LinkId>,
     /// The links of the followers and the leader, in a fixed order. Empty if there is no leader.
     /// Each of these servers forwards requests that only the leader can handle.
     pub(crate) servers: Vec<LinkId>,
-    /// The newest version that all of these servers support.
-    pub(crate) version: u32,
-    /// The servers that can confirm the leader for a read. Set if the leader's own link is open and
-    /// its release supports such confirmations.
+    /// The servers that can confirm the leader for a read. Set if the leader's own link is open.
     pub(crate) quorum: Option<Quorum>,
     /// See [`Balancer::holds_clients`](crate::Balancer::holds_clients).
     pub(crate) holds_clients: bool,
@@ -36,17 +32,16 @@ pub struct Routes {
 pub(crate) struct Quorum {
     pub(super) mandate: Mandate,
     pub(super) leader: (ServerId, LinkId),
-    /// The other voters that are in contact and support mandates.
+    /// The other voters that are in contact.
     pub(super) followers: Vec<(ServerId, LinkId)>,
     /// The number of followers that form a majority together with the leader.
     pub(super) needed: usize,
 }
 
 impl Quorum {
-    /// Builds the quorum for a leader that is directly reachable and supports mandates. A leader
-    /// that uses leases needs no confirmation, so its quorum has no followers.
+    /// Builds the quorum for a leader that is directly reachable. A leader that uses leases needs
+    /// no confirmation, so its quorum has no followers.
     pub(crate) fn of(leading: &KnownLeader<'_>, has_leases: bool) -> Option<Quorum> {
-        let link_of = |entry: &Entry| entry.link.filter(|_| entry.report.newest_format >= MANDATES);
         let leader = leading.entry?;
         let members = &leader.report.members;
         let voters = || members.iter().filter(|member| member.voter);
@@ -54,25 +49,13 @@ impl Quorum {
             .followers
             .iter()
             .filter(|(id, _)| !has_leases && voters().any(|voter| voter.id == *id))
-            .filter_map(|(id, entry)| Some((*id, link_of(entry)?)));
+            .filter_map(|(id, entry)| Some((*id, entry.link?)));
         Some(Quorum {
             mandate: Mandate { term: leading.term, voters: Mandate::voter_digest(members) },
-            leader: (leading.id, link_of(leader)?),
+            leader: (leading.id, leader.link?),
             followers: followers.collect(),
             needed: voters().count() / 2,
         })
-    }
-}
-
-impl Default for Routes {
-    fn default() -> Self {
-        Routes {
-            leader: None,
-            servers: Vec::new(),
-            version: NEWEST,
-            quorum: None,
-            holds_clients: false,
-        }
     }
 }
 

@@ -51,16 +51,15 @@ pub(super) fn send_slice(
     link: &impl Wire,
     head: impl FnOnce(&mut BytesMut),
     job: &Job,
-    version: u32,
 ) -> Result<(), SendError> {
     if job.bytes() > MAX_LARGE_IN_FLIGHT_BYTES.min(job.slice().len() * MIN_SHARED_VALUE_BYTES) {
         let mut frame = Replies::default();
         head(&mut frame.text);
-        encode_requests_shared(job.slice(), version, &mut frame);
+        encode_requests_shared(job.slice(), &mut frame);
         return link.send_long(frame);
     }
     link.send(|out| {
         head(out);
-        encode_requests(job.slice(), version, out);
+        encode_requests(job.slice(), out);
     })
 }

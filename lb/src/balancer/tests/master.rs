@@ -139,20 +139,6 @@ fn sentinel_keeps_its_master_only_in_a_shared_outage() {
 }
 
 #[test]
-fn sentinel_under_an_old_leader_keeps_its_master_or_names_itself() {
-    let (mut world, servers) = start(&None);
-    assert_eq!(hear(&mut world, 500, &servers), Master::At(at(1)));
-    assert!(!world.sent.iter().any(|(_, it)| matches!(it, ToServer::LbReport { .. })));
-
-    let (mut world, mut servers) = start(&list(1, 2, LbState::Live));
-    servers[0].report.lb_list = None;
-    servers[0].report.sentinels = vec![SentinelInfo { client: at(2), sentinel: at(3) }];
-    assert_eq!(hear(&mut world, 9_000, &servers), Master::At(at(2)));
-    servers[0].report.sentinels.clear();
-    assert_eq!(hear(&mut world, 250, &servers), Master::At(at(1)));
-}
-
-#[test]
 fn loopback_sentinel_in_a_multi_host_cluster_names_itself() {
     let (mut world, mut servers) = start(&list(1, 2, LbState::Live));
     for server in &mut servers {

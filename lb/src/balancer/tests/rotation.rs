@@ -252,7 +252,7 @@ fn auto_discovery_gets_all_voters_of_the_newest_list_whoever_leads() {
     members[6].voter = false;
     let mut old = Server::leader(2, 3, &members);
     world.connect(&mut old);
-    assert_eq!(listed(&world), (101, vec![2]), "a server of an earlier release reports no list");
+    assert_eq!(listed(&world), (101, vec![2]), "no server has reported a list");
 
     let mut behind = Server::follower(1, 3, &members[..3]);
     let mut ahead = Server::follower(3, 3, &members);

@@ -9,7 +9,6 @@ mod progress;
 mod reads;
 mod stop;
 mod unseen;
-mod versions;
 
 use std::sync::{Arc, Mutex};
 
