@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::control::{Order, OrderOutcome, Party, Report, ToLb, ToServer};
+use cluster::control::{Report, ToLb, ToServer};
 use cluster::ids::ClusterId;
 use cluster::json::Json;
+use cluster::rivals::Claim;
 use host::data_dir::{DataDir, Node};
 use host::operator::{hosts, query};
 use host::output::{CommandResult, Failure};
-use model::version::RIVALS;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -105,27 +105,9 @@ impl<'a> SurveyResult<'a> {
         let own_lbs = data_dir.load_balancers()?;
         let recorded = survivor.identity().lbs.iter();
         known.extend(recorded.filter(|lb| own_lbs.iter().all(|(_, own)| own.server != **lb)));
-        // Earlier releases report the length of their logs only on their client ports.
-        let clients = Vec::from_iter(others.iter().map(|it| it.client));
         let key = ClusterKey::load(&data_dir.key_file()).map_err(|error| error.to_string());
-        let (claimed, reports) = std::thread::scope(|scope| {
-            let reports = scope.spawn(|| query::query_all(&clients));
-            let claimed = query::block_on(remains.survey(known, &key));
-            (claimed, reports.join().expect("the query thread should not panic"))
-        });
-        let claimed = claimed?;
+        query::block_on(remains.survey(known, &key))?;
         remains.unreachable.remove(&survivor.identity().peer);
-
-        // Use a report from a client port only if that server did not reply to the survey. The
-        // report has no term for the last entry, so assume the survivor's.
-        for report in reports?.into_iter().filter_map(|answer| answer.ok()?.server().ok()) {
-            if let Some((cluster, _)) =
-                report.member.filter(|_| !claimed.contains(&report.info.peer))
-            {
-                let last = (survivor.last_position().term, report.last_index);
-                remains.record_obstacle(cluster, &report.info.name, leader_of(&report), last);
-            }
-        }
         Ok(remains)
     }
 
@@ -135,43 +117,21 @@ impl<'a> SurveyResult<'a> {
     }
 
     /// Queries the `next` addresses and, transitively, all addresses that their replies name.
-    /// Returns the addresses of the servers that replied with a `Claim`, which describes their
-    /// cluster, leader and log. Only servers of the lost cluster, or of a cluster related to it by
-    /// a recovery, are included.
-    async fn survey(
-        &mut self,
-        mut next: Vec<SocketAddr>,
-        key: &Result<ClusterKey, String>,
-    ) -> Vec<SocketAddr> {
+    async fn survey(&mut self, mut next: Vec<SocketAddr>, key: &Result<ClusterKey, String>) {
         let mut asked = BTreeSet::new();
-        let mut claimed = Vec::new();
         let mut pending = JoinSet::new();
         loop {
             for address in next.drain(..).filter(|address| asked.insert(*address)) {
                 let key = key.clone();
                 pending.spawn(async move { (address, survey_node(address, key).await) });
             }
-            let Some(done) = pending.join_next().await else { return claimed };
+            let Some(done) = pending.join_next().await else { return };
             let (address, answer) = done.expect("a survey task should not panic");
             match answer {
-                Ok((_, ToServer::Meet { servers })) => next = servers,
-                Ok((_, ToServer::Claim(claim))) if self.is_related(claim.cluster) => {
-                    claimed.push(address);
-                    self.record_obstacle(claim.cluster, &claim.name, claim.leader, claim.last);
+                Ok(ToServer::Meet { servers }) => next = servers,
+                Ok(ToServer::Claim(claim)) if self.is_related(claim.cluster) => {
+                    self.record_obstacle(&claim);
                     next = claim.members;
-                }
-                Ok((party, ToServer::Operated(outcome))) => {
-                    // A load balancer's hello does not name a cluster, so assume the lost one.
-                    let cluster =
-                        if let Party::Member { cluster, .. } = party { cluster } else { self.lost };
-                    let leader = matches!(outcome, OrderOutcome::Done(_))
-                        .then(|| format!("behind {address}"));
-                    self.record_obstacle(
-                        cluster,
-                        &format!("the server at {address}"),
-                        leader,
-                        (0, 0),
-                    );
                 }
                 Ok(_) => {}
                 Err(why) => drop(self.unreachable.insert(address, why)),
@@ -183,21 +143,14 @@ impl<'a> SurveyResult<'a> {
         cluster == self.lost || cluster.is_rival_of(self.lost)
     }
 
-    /// Records the obstacle, if any, that the reply of the server `name` reveals. `last` is the
-    /// term and the index of that server's last entry.
-    fn record_obstacle(
-        &mut self,
-        cluster: ClusterId,
-        name: &str,
-        leader: Option<String>,
-        last: (u64, u64),
-    ) {
+    /// Records the obstacle, if any, that the claim of a server of a related cluster reveals.
+    fn record_obstacle(&mut self, claim: &Claim) {
+        let Claim { cluster, ref name, ref leader, last, .. } = *claim;
         let own = self.survivor.last_position();
         // Ignore a report that the survivor is the leader, because the others may not have noticed
         // yet that it has stopped.
-        let leader = leader.filter(|it| it == name || *it != self.survivor.identity().name);
+        let leader = leader.clone().filter(|it| it == name || *it != self.survivor.identity().name);
         let found = match leader {
-            _ if !self.is_related(cluster) => None,
             _ if cluster != self.lost && !self.lost.supersedes(cluster) => {
                 Some(Obstacle::Recovered(name.to_owned()))
             }
@@ -228,29 +181,23 @@ impl Receive for ReplyForwarder {
     }
 }
 
-/// Surveys one node. Earlier releases do not understand a survey, so such a node is asked for the
-/// cluster's settings instead. Only a leader can answer that request, so success shows that a
-/// leader exists.
+/// Surveys one node.
 async fn survey_node(
     address: SocketAddr,
     key: Result<ClusterKey, String>,
-) -> Result<(Party, ToServer), String> {
+) -> Result<ToServer, String> {
     let endpoint = Endpoint::for_operator(address, &key?).map_err(|error| error.to_string())?;
     let connect_timeout =
         if address.ip().is_loopback() { LOCAL_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
-    let (link, hello) = endpoint
+    let (link, _) = endpoint
         .connect_with_timeout(address, connect_timeout)
         .await
         .map_err(|error| error.to_string())?;
-    let request = match hello.versions.newest >= RIVALS {
-        true => ToLb::Survey,
-        false => ToLb::Operate(Order::ReadSettings),
-    };
     let (sender, mut replies) = mpsc::unbounded_channel();
     link.start(Arc::new(ReplyForwarder(sender)));
-    let json = request.to_json().into_bytes();
+    let json = ToLb::Survey.to_json().into_bytes();
     link.send(Lane::Control, &json).map_err(|error| error.to_string())?;
     let reply = timeout(REPLY_TIMEOUT, replies.recv()).await.ok().flatten();
     endpoint.close().await;
-    Ok((hello.from, reply.ok_or("no answer in time")??))
+    reply.ok_or("no answer in time")?
 }
