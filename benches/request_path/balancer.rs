@@ -9,7 +9,6 @@ use frontend::Batch;
 use lb::cluster::registry::LinkId;
 use lb::config::Policy;
 use lb::routing::{Job, Router, Routes, Wire, advance_jobs};
-use model::version::NEWEST;
 use replica::control::Input;
 use transport::SendError;
 
@@ -52,7 +51,7 @@ impl Balancer {
     /// Carries its frames to the cluster, lets that run, and takes the answers.
     pub(crate) fn run(&mut self, cluster: &mut Cluster) {
         for frame in self.to_leader.try_iter() {
-            cluster.tell_leader(Input::Routed { link: LINK.0, newest: NEWEST, frame });
+            cluster.tell_leader(Input::Routed { link: LINK.0, frame });
         }
         cluster.run();
         for frame in cluster.to_lb.try_iter() {

@@ -123,8 +123,8 @@ const refusal = (line) => new Error(`The store says: ${line.replace(/^(SERVER|CL
 const NO_PAGE = { rows: [], cursor: null };
 
 /**
- * Returns a page of keys and the next cursors. If only plain items can be listed, for example
- * during an upgrade, `trouble` gives the reason.
+ * Returns a page of keys and the next cursors. If only plain items can be listed, `trouble`
+ * gives the reason.
  * @param {Search} search
  * @param {Cursors} from
  */

@@ -8,7 +8,6 @@
 //! 3. The new process connects to the keeper when it starts, and takes all the sockets.
 //!
 //! If no keeper is listening, the old process simply stops, and the new one binds its own ports.
-//! Earlier releases always behave that way.
 //!
 //! The first byte that a node sends says whether it gives or takes sockets. Each socket is then
 //! sent with the length of its state as eight bytes, followed by that state.

@@ -24,8 +24,6 @@ use super::network::lone_read::LoneRead;
 /// A link to a load balancer, with its number in this process.
 pub(crate) struct LbLink {
     pub(crate) number: u64,
-    /// The newest protocol version that the load balancer supports.
-    pub(crate) newest: u32,
     pub(crate) link: Link,
     pub(crate) lone_read: Mutex<LoneRead>,
 }

@@ -9,7 +9,7 @@ use cluster::control::{Hello, OrderOutcome, Party, ToServer};
 use cluster::ids::{ClusterId, ServerId};
 use frontend::Access;
 use model::settings::Options;
-use model::version::{RIVALS, Versions};
+use model::version::Versions;
 use raft::NodeId;
 use replica::control::WriteOutcome;
 use replica::control::membership::stale_dir_reason;
@@ -218,7 +218,7 @@ impl Member {
                 Input::Frame { from, lane, frame }
             }
             InboxEvent::Routed { link, frame } => {
-                let input = Input::Routed { link: link.number, newest: link.newest, frame };
+                let input = Input::Routed { link: link.number, frame };
                 devices.lbs.note(link);
                 input
             }
@@ -243,8 +243,11 @@ impl Member {
                 );
             }
             InboxEvent::Link { link, hello } => {
-                if let Some(rival) = rivals::rival_in(&hello, replica.driver().process().cluster) {
-                    return self.meet_rival(now, link, rival, hello.versions);
+                // Servers of rival clusters exchange claims, which decide which cluster must stop.
+                if rivals::is_rival(&hello, replica.driver().process().cluster) {
+                    let inbox = Arc::clone(&devices.resources.inbox);
+                    tokio::spawn(rivals::exchange(link, replica.claim(), inbox));
+                    return;
                 }
                 let acknowledged = match &hello.from {
                     Party::Member { id, .. } => replica.acknowledged(NodeId(id.0)),
@@ -290,28 +293,6 @@ impl Member {
             }
         };
         replica.handle_input(now, input, devices);
-    }
-
-    /// Handles a link from a server of a rival cluster, one that descends from the same cluster
-    /// through `store recover`.
-    ///
-    /// The two servers exchange *claims*, which describe their clusters and determine which cluster
-    /// must stop. If the other server's release does not support claims, the cluster ids in the
-    /// greetings decide.
-    fn meet_rival(
-        &mut self,
-        now: Now,
-        link: transport::Link,
-        rival: ClusterId,
-        versions: Versions,
-    ) {
-        if versions.newest >= RIVALS {
-            let inbox = Arc::clone(&self.devices.resources.inbox);
-            tokio::spawn(rivals::exchange(link, self.replica.claim(), inbox));
-        } else {
-            tokio::spawn(super::close_after_hello(link, "this server belongs to a rival cluster"));
-            self.replica.handle_input(now, Input::MetOtherCluster(rival), &mut self.devices);
-        }
     }
 
     /// Shuts the member down. If it is yielding to a rival cluster, this notifies the rival. It

@@ -316,14 +316,6 @@ async fn check_predecessors_are_gone(candidates: &[Candidate]) -> CommandResult 
 fn request_failure(target: &Target, error: &TransactionError) -> Failure {
     let label = &target.label;
     match error {
-        TransactionError::Failed(why)
-            if why.contains("unknown command") || why.contains("release") =>
-        {
-            Failure::refused(format!(
-                "{label} has nodes of an earlier release, which does not support shards: upgrade \
-                 all of them first"
-            ))
-        }
         TransactionError::Failed(why) => {
             let why = why.strip_prefix("ERR ").unwrap_or(why);
             Failure::refused(format!("{label} cannot become a shard: {why}"))

@@ -7,7 +7,6 @@
 use std::net::SocketAddr;
 
 use cluster::control::{Order, OrderOutcome, ToLb, ToPeer, ToServer};
-use model::version::STANDBYS;
 
 use super::membership::forward_failure_reply;
 use super::network::send_to_peer;
@@ -24,14 +23,6 @@ impl Replica {
         devices: &mut D,
     ) {
         let reply = match self.driver.local.other_leader() {
-            // A leader of an earlier release would ignore the standby flag and make the server a
-            // voter.
-            Some(leader)
-                if matches!(&order, ToServer::Admit { info, .. } if info.standby)
-                    && !self.driver.local.versions.both_support(leader, STANDBYS) =>
-            {
-                None
-            }
             Some(leader) => {
                 let refusal = forward_failure_reply(&self.driver, &order);
                 let order = ToPeer::Order { lb, order: Box::new(order) };

@@ -29,8 +29,7 @@ pub enum StartupStep {
         peer: SocketAddr,
         /// The number of entries replayed from the log-file.
         replayed: u64,
-        /// The format of the replayed data. Releases before format 8 do not report it.
-        #[serde(default)]
+        /// The format of the replayed data.
         format: u32,
     },
     /// A load balancer has accepted the registration.
@@ -76,8 +75,7 @@ pub enum StartupStep {
         /// The former members that this server has replaced. Each had this server's peer address or
         /// its name.
         replaces: Vec<ServerId>,
-        /// The cluster's format. Releases before format 8 do not report it.
-        #[serde(default)]
+        /// The cluster's format.
         format: u32,
     },
     /// The server is a standby and has everything that the leader had committed. Startup is
@@ -85,8 +83,7 @@ pub enum StartupStep {
     Standby {
         /// The server's id.
         id: ServerId,
-        /// The cluster's format. Releases before format 8 do not report it.
-        #[serde(default)]
+        /// The cluster's format.
         format: u32,
     },
     /// The data on disk is damaged, and the other servers will send what is missing.

@@ -22,10 +22,9 @@ use std::time::Duration;
 use cluster::control::{OrderOutcome, ToPeer};
 use model::settings::{
     AUTH_FILE, CLUSTER_ENABLED, Change, ClusterSettings, DEAD_AFTER, EVICT, FilePasswords,
-    GIVES_PASSWORD, MEMORY_LIMIT, Options, READS, REDIS_CONF, SINCE_VERSION, SWITCHOVER,
-    SettingsReport, Source, UNHASHED_USERS, VOTERS,
+    GIVES_PASSWORD, MEMORY_LIMIT, Options, READS, SWITCHOVER, SettingsReport, Source,
+    UNHASHED_USERS, VOTERS,
 };
-use model::version::{ACLS, SAVED_FILES};
 use raft::{Index, NodeId, Term, Time};
 use state::keystore::KeystoreLimits;
 
@@ -156,12 +155,6 @@ impl SettingsHandler<'_> {
         self.adopt_settings(now, applied, false, devices);
         match self.driver.node().leader() {
             Some(_) if self.driver.node().is_leader() => self.tick_as_leader(now, devices),
-            // The leader runs a release without cluster settings, so it will never confirm them. No
-            // settings entry is written while such a server is a member, so there is nothing to
-            // wait for. Treat the settings as confirmed.
-            Some(leader) if self.driver.local.lacks_settings(leader) => {
-                self.adopt_settings(now, Arc::default(), true, devices);
-            }
             Some(leader) => self.report_options(now, leader, devices),
             None => self.effective_settings.last_report = None,
         }
@@ -222,13 +215,7 @@ impl SettingsHandler<'_> {
         if last_report.is_none_or(|(whom, at)| whom != leader || elapsed(now, at) >= every) {
             let confirmed = is_confirmed.then_some(settings.version());
             let mut differing = settings.adoptable(options);
-            // Do not offer the Redis configuration to a leader whose release lacks ACLs. That
-            // leader would adopt the ACL rules without enforcing them, and would keep admitting the
-            // users that they restrict.
-            differing.retain(|name, _| {
-                name != REDIS_CONF || self.driver.local.versions.both_support(leader, ACLS)
-            });
-            if !*is_confirmed && self.driver.local.versions.both_support(leader, SAVED_FILES) {
+            if !*is_confirmed {
                 differing.extend(
                     options.get(GIVES_PASSWORD).map(|it| (GIVES_PASSWORD.to_owned(), it.clone())),
                 );
@@ -285,7 +272,7 @@ impl SettingsHandler<'_> {
 
         // Propose the changes that are due, unless an earlier proposal is not applied yet.
         let mut is_decided = self.has_heard_a_majority();
-        if has_no_proposal && self.driver.local.version() >= SINCE_VERSION {
+        if has_no_proposal {
             is_decided &= self.adoption().is_none_or(|change| self.propose(now, &change).is_ok());
             if let Some(change) = self.voter_target_increase(now) {
                 // If this fails, the next call retries.
@@ -325,11 +312,8 @@ impl SettingsHandler<'_> {
     fn has_heard_a_majority(&self) -> bool {
         let own = self.driver.node().id();
         let voters = || self.driver.node().membership().voters();
-        let is_heard = |id: &NodeId| {
-            *id == own
-                || self.effective_settings.leading.reports.contains_key(id)
-                || self.driver.local.lacks_settings(*id)
-        };
+        let is_heard =
+            |id: &NodeId| *id == own || self.effective_settings.leading.reports.contains_key(id);
         2 * voters().filter(is_heard).count() > voters().count()
     }
 

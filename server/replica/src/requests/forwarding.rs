@@ -22,14 +22,13 @@
 
 use bytes::{Buf, BufMut, BytesMut};
 use cluster::forward::{
-    self, AssignError, AttemptOutcome, Failure, ForwardReply, InFlight, MAX_HEADER_BYTES, NextStep,
-    ParkingLot, Rejection, Session, WriteIds,
+    self, AssignError, AttemptOutcome, ForwardReply, InFlight, NextStep, ParkingLot, Rejection,
+    Session, WriteIds,
 };
 use frontend::Wait;
-use model::limits::{MAX_BATCH_BYTES, MAX_FRAME_BYTES};
+use model::limits::MAX_BATCH_BYTES;
 use model::operation::{OpenSession, Operation};
 use model::response::Refusal;
-use model::version::{HIGH_DATABASES, OLDEST, TRANSACTIONS};
 use protocol::Replies;
 use raft::{Index, NodeId, Term};
 use state::command::Action;
@@ -86,11 +85,7 @@ impl Forwarding {
         let number = self.sent.next_number();
         if let Some(session) = self.session.open(now.mono(), leader, number) {
             let mut requests = Replies::default();
-            forward::encode_requests_shared(
-                &[forward::open_session(session)],
-                OLDEST,
-                &mut requests,
-            );
+            forward::encode_requests_shared(&[forward::open_session(session)], &mut requests);
             let ids = WriteIds::default();
             self.outgoing.push(Forward { to: leader, number, ids, requests });
         }
@@ -99,22 +94,6 @@ impl Forwarding {
     /// Sends a batch to the leader, unless no leader is known or the batch came from a peer.
     pub(super) fn forward(&mut self, now: Now, local: &LocalState, mut job: Box<Job>) {
         let Some(leader) = local.node.leader() else { return self.retry(now, local, job) };
-        if job.batch.must_not_forward {
-            return job.abandon(Refusal::NoLeader);
-        }
-        // Wait until the leader's version is known. Encoding for an older version would cause the
-        // batch's newer commands to be refused.
-        let Some(version) = local.versions.common_version(leader) else {
-            return self.retry(now, local, job);
-        };
-        if version < TRANSACTIONS && (job.has_transactions || job.poll().is_some()) {
-            return job.abandon(Refusal::NotUpgraded);
-        }
-        if version < HIGH_DATABASES
-            && job.remaining().iter().any(|it| it.min_version() > version.max(TRANSACTIONS))
-        {
-            return job.abandon(Refusal::NotUpgraded);
-        }
 
         // Determine the write IDs to send, unless the batch cannot be forwarded.
         let requests = job.remaining().len();
@@ -150,7 +129,7 @@ impl Forwarding {
         job.waits.send(&ids, now.mono());
         let capacity = job.batch.bytes.min(MAX_BATCH_BYTES) + 64;
         let mut requests = BytesMut::with_capacity(capacity).into();
-        forward::encode_requests_shared(job.remaining(), version, &mut requests);
+        forward::encode_requests_shared(job.remaining(), &mut requests);
         let number = self.sent.next_number();
         self.sent.insert(number, leader, job);
         self.outgoing.push(Forward { to: leader, number, ids, requests });
@@ -178,14 +157,6 @@ impl Forwarding {
         }
         let Some(mut job) = self.sent.take(from, number) else { return };
         match reply {
-            // The leader does not know that the replies go to an older load balancer, which accepts
-            // only a single frame.
-            ForwardReply::Done(replies) | ForwardReply::DoneInPart(_, replies)
-                if job.batch.needs_one_frame
-                    && replies.bytes.len() + MAX_HEADER_BYTES > MAX_FRAME_BYTES =>
-            {
-                job.fail(Failure { others: Refusal::ReplyTooLarge, ..Failure::UNKNOWN });
-            }
             ForwardReply::Done(replies) => {
                 job.batch.relay(replies.clone());
                 job.finish();

@@ -21,7 +21,6 @@ use cluster::json::Json;
 use frontend::{Batch, Direct, DirectServer, Service};
 use model::limits::REPORT_INTERVAL;
 use model::request::WriteIds;
-use model::version::STANDBYS;
 use replica::control::Input;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -238,17 +237,6 @@ pub(crate) async fn keep_registered(
         let to_dial = addresses.borrow().clone();
         let mut pause = RECONNECT_INTERVAL;
         match dial(&endpoint, &to_dial, last_connected.elapsed()).await {
-            // A load balancer that predates standbys would have this server admitted as a voter.
-            Ok((_, link, hello))
-                if reports.borrow().info.standby && hello.versions.newest < STANDBYS =>
-            {
-                link.close("a standby needs a later release");
-                let why = format!(
-                    "load balancer {remote} runs a release without standbys: upgrade it first"
-                );
-                report_failure_once(&progress, &mut is_reported, lb, true, why);
-                pause = DUPLICATE_PAUSE;
-            }
             // The name now resolves to another address, which may change which load balancer may
             // found a cluster. A server without a cluster therefore restarts all registrations.
             Ok((at, link, Hello { from: Party::LoadBalancer { .. }, .. }))
@@ -277,7 +265,7 @@ pub(crate) async fn keep_registered(
             Ok((
                 _,
                 link,
-                Hello { from: Party::LoadBalancer { process, client, sentinel, .. }, versions },
+                Hello { from: Party::LoadBalancer { process, client, sentinel, .. }, .. },
             )) => {
                 is_reported = true;
                 duplicate_since = None;
@@ -286,12 +274,8 @@ pub(crate) async fn keep_registered(
                     .with(|linked| linked.push(LinkedLb { process, link: link.clone(), sentinel }));
                 tracing::info!(lb = %link.remote(), "load balancer reached");
                 let number = NEXT_LINK_NUMBER.fetch_add(1, Ordering::Relaxed);
-                let known = Arc::new(LbLink {
-                    number,
-                    newest: versions.newest,
-                    link: link.clone(),
-                    lone_read: Mutex::default(),
-                });
+                let known =
+                    Arc::new(LbLink { number, link: link.clone(), lone_read: Mutex::default() });
                 let dir_id = reports.borrow().info.folder;
                 let receiver =
                     Arc::new(LbReceiver { inbox: Arc::clone(&inbox), lb, link: known, dir_id });

@@ -40,10 +40,9 @@ impl Receive for ClaimReceiver {
     fn closed(&self, _reason: String) {}
 }
 
-/// Returns the cluster of the server that sent `hello`, if it is a rival of `own`.
-pub(crate) fn rival_in(hello: &Hello, own: ClusterId) -> Option<ClusterId> {
-    let Party::Member { cluster, .. } = hello.from else { return None };
-    cluster.is_rival_of(own).then_some(cluster)
+/// Returns whether `hello` comes from a server whose cluster is a rival of `own`.
+pub(crate) fn is_rival(hello: &Hello, own: ClusterId) -> bool {
+    matches!(hello.from, Party::Member { cluster, .. } if cluster.is_rival_of(own))
 }
 
 /// Dials `address` once, and hands the link to the server if the peer belongs to a rival of `own`.
@@ -54,7 +53,7 @@ pub(crate) async fn seek(
     address: SocketAddr,
 ) {
     if let Ok((link, hello)) = endpoint.connect(address).await
-        && rival_in(&hello, own).is_some()
+        && is_rival(&hello, own)
     {
         inbox.push(InboxEvent::Link { link, hello });
     }

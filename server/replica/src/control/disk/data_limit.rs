@@ -17,9 +17,6 @@ use crate::control::network::send_to_peer;
 use crate::control::{Links, elapsed};
 use crate::requests::{Driver, Now};
 
-/// The first version whose servers know [`ToPeer::DiskLimit`].
-const DISK_LIMITS: u32 = 7;
-
 /// If the data can still grow by at least this many bytes, the limit is not enforced. Enforcing it
 /// costs an extra lookup for each write.
 const ENFORCE_WITHIN_BYTES: u64 = 1 << 30;
@@ -49,9 +46,7 @@ impl DataLimits {
         let near = driver.keystore().memory_bytes() + ENFORCE_WITHIN_BYTES;
         let own = disk.and_then(DiskSpace::data_limit).filter(|limit| *limit < near);
         driver.local.obstacles.own_disk_limit = own;
-        if let Some((bytes, leader)) = own.zip(driver.local.other_leader())
-            && driver.local.versions.both_support(leader, DISK_LIMITS)
-        {
+        if let Some((bytes, leader)) = own.zip(driver.local.other_leader()) {
             send_to_peer(leader, &ToPeer::DiskLimit { bytes }, links);
         }
 

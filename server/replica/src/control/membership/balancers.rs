@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use cluster::control::{LbList, LbReport, LbState, ListedLb, OrderOutcome, ToPeer};
 use model::limits::LB_SILENCE_TIMEOUT;
-use model::version::LB_LIST;
 use raft::Term;
 
 use super::lb_ports::LbPorts;
@@ -54,9 +53,7 @@ impl Balancers {
             // The follower that relays for this load balancer may have missed a change.
             self.send_list_to_followers(driver, devices);
         }
-        if let Some(leader) = driver.local.other_leader().filter(|_| report.needs_relay)
-            && driver.local.supports_lb_list(leader)
-        {
+        if let Some(leader) = driver.local.other_leader().filter(|_| report.needs_relay) {
             let report = Box::new(LbReport { needs_relay: false, ..report });
             send_to_peer(leader, &ToPeer::LbReport { report }, devices);
         }
@@ -84,7 +81,7 @@ impl Balancers {
         driver.published_mut().lb_ports = self.ports.current(now.mono()).collect();
         self.keeper.standby_hosts = standby_hosts(driver);
         let has_changed = self.keeper.handle_tick(now.mono(), leader_term(driver));
-        if has_changed || supports_lb_list(driver) != driver.published_mut().lb_list.is_some() {
+        if has_changed || driver.published().lb_list.is_none() {
             self.publish(driver, devices);
         }
     }
@@ -116,7 +113,7 @@ impl Balancers {
     }
 
     fn publish(&self, driver: &mut Driver, devices: &mut (impl Links + LoadBalancers)) {
-        driver.published_mut().lb_list = supports_lb_list(driver).then(|| self.keeper.list.clone());
+        driver.published_mut().lb_list = Some(self.keeper.list.clone());
         devices.report(driver);
         self.send_list_to_followers(driver, devices);
     }
@@ -125,7 +122,7 @@ impl Balancers {
         if driver.node().is_leader() && !self.keeper.list.balancers.is_empty() {
             let message = ToPeer::LbList { list: self.keeper.list.clone() };
             let members = driver.node().membership().members.keys();
-            for peer in members.filter(|peer| driver.local.supports_lb_list(**peer)) {
+            for peer in members.filter(|peer| **peer != driver.node().id()) {
                 send_to_peer(*peer, &message, devices);
             }
         }
@@ -147,13 +144,6 @@ fn standby_hosts(driver: &Driver) -> Vec<IpAddr> {
 /// Returns the current term if this server is the leader.
 fn leader_term(driver: &Driver) -> Option<Term> {
     driver.node().is_leader().then(|| driver.node().term())
-}
-
-/// Returns whether this server and its leader, if it has one, both run a release that maintains the
-/// list.
-fn supports_lb_list(driver: &Driver) -> bool {
-    driver.process().newest >= LB_LIST
-        && driver.local.other_leader().is_none_or(|leader| driver.local.supports_lb_list(leader))
 }
 
 // The rules by which a leader maintains the list of load balancers and chooses the master.

@@ -113,7 +113,6 @@ impl Gate {
                     "this server belongs to cluster {own}, not to {cluster}"
                 ));
             }
-            // Releases with format 6 may connect before they have read their disk.
             Party::Member { disk: None, .. } => {
                 return refuse_for_now("the caller has not read its disk yet".to_owned());
             }

@@ -232,11 +232,6 @@ impl Members {
         if driver.roster().effective().iter().any(|member| member.info.folder == info.folder) {
             return None;
         }
-        if info.standby
-            && let Err(why) = standbys::require_format(driver, now)
-        {
-            return Some(Err(why));
-        }
         let change = Change::AddLearner { info: encode_raft_info(info) };
         driver.node_mut().change(now.mono_us, change).err().map(|error| Err(error.to_string()))
     }

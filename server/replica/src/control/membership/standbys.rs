@@ -6,8 +6,6 @@
 
 use cluster::control::StandbyLag;
 use cluster::ids::ServerId;
-use model::settings::{Change, Source, VOTERS};
-use model::version::STANDBYS;
 use raft::{Index, PeerState, PeerStatus, Time};
 
 use crate::requests::{Driver, Now};
@@ -18,26 +16,6 @@ const MAX_MARKS: usize = 1024;
 /// The precision that remains after thinning. The marks still give an entry's age with an error of
 /// at most that age divided by this number.
 const PRECISION: Time = 16;
-
-/// Checks that no server of an earlier release can become leader, since it would promote a standby.
-///
-/// # Errors
-/// Returns a description of what the cluster is waiting for.
-pub(super) fn require_format(driver: &mut Driver, now: Now) -> Result<(), String> {
-    if driver.keystore().stamp().version >= STANDBYS {
-        return Ok(());
-    }
-    if driver.local.version() < STANDBYS {
-        return Err(
-            "standbys need the new program on all servers: restart them with it first".to_owned()
-        );
-    }
-    // Any new entry switches the cluster to the new format, so propose one that changes no value.
-    // If this fails, the next call retries.
-    let wanted = driver.keystore().settings().get(VOTERS);
-    let _ = driver.local.configure(now, &Change::of(Source::Membership, VOTERS, wanted));
-    Err("the cluster is changing to the new format".to_owned())
-}
 
 /// The last time at which the log was observed to end at a given index.
 #[derive(Clone, Copy, Debug)]

@@ -14,7 +14,6 @@ use cluster::json::Json;
 use frontend::Batch;
 use model::limits::{MAX_LARGE_IN_FLIGHT_BYTES, MAX_PLAIN_TRANSACTION_BYTES};
 use model::settings::ClusterSettings;
-use model::version::LONG_WORK;
 use raft::NodeId;
 use transport::Lane;
 
@@ -81,10 +80,7 @@ impl Replica {
                     ForwardFrame::Pace(pace) => self.health.reported(now, from, pace),
                     ForwardFrame::Progress => self.driver.handle_progress(now, from),
                     ForwardFrame::Syncing => self.driver.handle_syncing(now, from),
-                    request => {
-                        let is_older = !self.driver.local.supports_long_work(from);
-                        self.execute(now, Forwarder::Peer(from), is_older, request, devices)?;
-                    }
+                    request => self.execute(now, Forwarder::Peer(from), request, devices)?,
                 }
             }
             Lane::Control => self.peer_message(now, from, frame, devices),
@@ -98,14 +94,10 @@ impl Replica {
         &mut self,
         now: Now,
         link: u64,
-        newest: u32,
         frame: &Bytes,
         devices: &mut D,
     ) -> Result<(), String> {
-        let is_older = newest < LONG_WORK;
-        if !is_older {
-            self.forwarders.add_lb(link);
-        }
+        self.forwarders.add_lb(link);
         match forward::decode_forward(frame).map_err(|error| error.to_string())? {
             ForwardFrame::Question { number, mandate } => {
                 let id = ForwardId { from: Forwarder::LoadBalancer(link), number };
@@ -121,17 +113,15 @@ impl Replica {
                 self.driver.local.note_progress(now);
                 Ok(())
             }
-            request => self.execute(now, Forwarder::LoadBalancer(link), is_older, request, devices),
+            request => self.execute(now, Forwarder::LoadBalancer(link), request, devices),
         }
     }
 
-    /// Decodes a forwarded batch and passes it to the driver. `needs_one_frame` is set if the
-    /// sender runs an older release that accepts only replies that fit into one frame.
+    /// Decodes a forwarded batch and passes it to the driver.
     fn execute<D: Devices>(
         &mut self,
         now: Now,
         from: Forwarder,
-        needs_one_frame: bool,
         request: ForwardFrame,
         devices: &mut D,
     ) -> Result<(), String> {
@@ -149,7 +139,6 @@ impl Replica {
         if let Some(way_back) = devices.reply_handle(id) {
             let mut batch = Batch::new(requests, BytesMut::new(), bytes, way_back);
             batch.encoded = encoded;
-            batch.needs_one_frame = needs_one_frame;
             match mandate {
                 Some(mandate) => self.driver.handle_mandated(now, id, ids, mandate, batch),
                 None => self.driver.handle_forwarded(now, id, ids, batch),

@@ -13,7 +13,7 @@ use cluster::control::{
 };
 use cluster::ids::{ClusterId, FolderId, ServerId};
 use frontend::{Batch, BatchOrigin, FinishedBatch};
-use model::version::OLDEST;
+use model::version::NEWEST;
 use protocol::Parsed;
 use protocol::memcached::Parser;
 use raft::{Config, Envelope, Fetch, Membership, Message, RestoredState};
@@ -183,10 +183,6 @@ impl Alone {
     }
 
     fn start_as(id: NodeId, found: StartupFiles) -> Alone {
-        Alone::speaking(OLDEST, id, found)
-    }
-
-    fn speaking(newest: u32, id: NodeId, found: StartupFiles) -> Alone {
         let info = MemberInfo {
             folder: FolderId(1),
             name: "srv-1".to_owned(),
@@ -210,7 +206,7 @@ impl Alone {
             counters: Arc::default(),
             started_ms: now.wall_ms,
             session_seed: 1,
-            newest,
+            newest: NEWEST,
         };
         let driver = Driver::new(node, Keystore::new(KeystoreLimits::default()), facts);
         let settings = Settings {
@@ -301,8 +297,7 @@ fn lost_checkpoint() -> StartupFiles {
 fn switchover_record_is_kept_unless_inherited_from_another_cluster() {
     use model::settings::{Change, SWITCHOVER, Source};
 
-    let mut alone =
-        Alone::speaking(model::version::NEWEST, NodeId(1), StartupFiles::default()).elected();
+    let mut alone = Alone::leading(StartupFiles::default());
     for (cluster, reported) in [(CLUSTER, Some("srv-1 far")), (ClusterId(CLUSTER.0 + 1), None)] {
         let change =
             Change::of(Source::Membership, SWITCHOVER, Some(format!("srv-1 far in {cluster}")));

@@ -16,10 +16,9 @@
 use std::ops::{Range, RangeInclusive};
 
 use model::limits::MAX_KEY_BYTES;
-use model::operation::{Stamp, pack_key};
+use model::operation::pack_key;
 use model::request::{DeferredCount, Request};
 use model::transaction::{Reply, RunOutput, Transaction};
-use model::version::READ_REFERENCES;
 
 use super::Job;
 
@@ -35,14 +34,10 @@ const REFERRED_BYTES: RangeInclusive<usize> = 512..=1024 * 1024;
 /// an entry must have a guard, which ensures that it is applied to the same state that the `GET`
 /// saw.
 #[inline]
-pub(crate) fn referred_key<'a>(
-    read: &'a Transaction,
-    done: &RunOutput,
-    stamp: Stamp,
-) -> Option<&'a [u8]> {
+pub(crate) fn referred_key<'a>(read: &'a Transaction, done: &RunOutput) -> Option<&'a [u8]> {
     let is_long =
         matches!(&done.reply, Reply::Bulk(value) if REFERRED_BYTES.contains(&value.len()));
-    let may_refer = is_long && !done.is_unfinished && stamp.version >= READ_REFERENCES;
+    let may_refer = is_long && !done.is_unfinished;
     may_refer.then(|| read.key_of_get())?
 }
 

@@ -323,7 +323,6 @@ impl Job {
     /// [`Job::split_by_reply_size`].
     pub(super) fn reply_limit(&self) -> usize {
         match self.forwarded {
-            Some(_) if self.batch.needs_one_frame => MAX_FORWARDED_REPLY_BYTES,
             Some(_) => MAX_READ_REPLY_BYTES + REPLY_PART_BYTES,
             None => usize::MAX,
         }

@@ -6,7 +6,6 @@
 use cluster::control::OrderOutcome;
 use model::operation::Stamp;
 use model::settings::{Change, MAX_USERS, Source, USER};
-use model::version::FOLLOWED_CLOCKS;
 use state::command::Action;
 
 use super::time::VOTE_OFFSET;
@@ -21,23 +20,6 @@ impl LocalState {
         let name = self.process.info.name.clone();
         let pending = |why: &str| Err(OrderOutcome::Pending(format!("{name} {why}")));
         let Some(stamp) = self.stamp(now) else { return pending("does not lead yet") };
-
-        // Every member must support the change. Wait if that is merely unknown, and refuse if a
-        // member is known to be too old.
-        let needed = change.least_version();
-        if stamp.version < needed {
-            if self
-                .node
-                .membership()
-                .members
-                .keys()
-                .all(|id| self.versions.may_both_support(*id, needed))
-            {
-                return pending("has not met all servers since their upgrade");
-            }
-            let why = "a server has an older program: start all servers with the new one first";
-            return Err(OrderOutcome::Refused(why.to_owned()));
-        }
         if self.obstacles.refusal_for_writes().is_some() {
             return pending("cannot write its log");
         }
@@ -87,13 +69,6 @@ impl LocalState {
             Err(outcome) => return outcome,
         };
         let Some(stamp) = self.stamp(now) else { return pending() };
-        if stamp.version < 2 {
-            return OrderOutcome::Refused(
-                "a server has an older program, or was not seen since the upgrade: start all \
-                 servers with the new program first"
-                    .to_owned(),
-            );
-        }
         if self.propose_offsets(now, Stamp { offset_ms, ..stamp }, offset_ms) {
             let by_ms = offset_ms - before_ms;
             tracing::warn!(by_ms, "the cluster's time is set back at an operator's request");
@@ -111,7 +86,6 @@ impl LocalState {
         if context.newest.offset_ms == applied.offset_ms
             && let Some(offset_ms) = clock.offset_to_follow(now, context)
             && let Some(stamp) = self.stamp_for_own_transaction(now)
-            && stamp.version >= FOLLOWED_CLOCKS
         {
             self.propose_offsets(now, Stamp { offset_ms, ..stamp }, vote_offset_ms);
         }

@@ -42,9 +42,6 @@ use super::{Node, Now};
 /// operator's reset.
 pub(crate) const VOTE_OFFSET: &str = "vote-offset";
 
-/// The first version in which servers answer [`ToPeer::AskTime`].
-const POLLED_FROM: u32 = 2;
-
 /// The interval between clock queries to a peer.
 const QUERY_INTERVAL_US: Time = 200_000;
 
@@ -116,9 +113,8 @@ pub(crate) struct Context<'a> {
 
 impl Context<'_> {
     fn voters(&self) -> Voters {
-        let is_asked =
-            |id: &NodeId| *id != self.node.id() && self.versions.may_both_support(*id, POLLED_FROM);
-        let (asked, own): (Vec<_>, Vec<_>) = self.node.membership().voters().partition(is_asked);
+        let (asked, own): (Vec<_>, Vec<_>) =
+            self.node.membership().voters().partition(|id| *id != self.node.id());
         Voters { asked, own: own.len() }
     }
 
@@ -246,14 +242,9 @@ impl Clock {
         let time_ms = self.time_ms(now, context);
         let LeaderClock { next_query_at, new_peers, .. } = &mut self.leading;
         let is_due = now.mono_us >= *next_query_at;
-        let members = context.node.membership().members.keys();
-        for peer in members.filter(|peer| is_due || new_peers.contains(peer)) {
-            if context.versions.both_support(*peer, POLLED_FROM) {
-                out.push((
-                    *peer,
-                    ToPeer::AskTime { term: self.term, sent_us: now.mono_us, time_ms },
-                ));
-            }
+        let peers = context.node.membership().members.keys().filter(|id| **id != context.node.id());
+        for peer in peers.filter(|peer| is_due || new_peers.contains(peer)) {
+            out.push((*peer, ToPeer::AskTime { term: self.term, sent_us: now.mono_us, time_ms }));
         }
         new_peers.clear();
         if is_due {
@@ -448,8 +439,7 @@ fn time_at(offset_ms: i64, mono_us: Time) -> u64 {
 struct Voters {
     /// The voters that are queried.
     asked: Vec<NodeId>,
-    /// The number of voters assumed to have the leader's clock: the leader itself, and those whose
-    /// release is too old to be queried.
+    /// The number of votes for the leader's own clock: 1, or 0 if the leader is not a voter.
     own: usize,
 }
 
@@ -494,8 +484,8 @@ impl Poll {
         (self.voters.asked.len() + self.voters.own) / 2 + 1
     }
 
-    /// Returns the `rank`th highest value, counting from 1, among `others` and one copy of `own`
-    /// for each voter that shares the leader's clock. `others` must be in descending order.
+    /// Returns the `rank`th highest value, counting from 1, among `others` and, if the leader is a
+    /// voter, `own`. `others` must be in descending order.
     fn nth_highest<T: Ord + Copy>(&self, rank: usize, own: T, others: &[T]) -> Option<T> {
         let at_least = others.get(rank - 1).map_or(own, |other| own.max(*other));
         match (rank - 1).checked_sub(self.voters.own) {
@@ -586,7 +576,7 @@ mod tests {
     #[test]
     fn supported_time_matches_brute_force_result() {
         let choices = [None, Some(0), Some(1), Some(2), Some(3)];
-        for (own, count) in (0..=3).flat_map(|own| (0..=4).map(move |count| (own, count))) {
+        for (own, count) in (0..=1).flat_map(|own| (0..=4).map(move |count| (own, count))) {
             for number in 0..5usize.pow(count) {
                 let peers: Vec<_> =
                     (0..count).map(|at| choices[number / 5usize.pow(at) % 5]).collect();

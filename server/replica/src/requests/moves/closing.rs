@@ -100,7 +100,7 @@ impl Closing {
                     Answer::Ended { lacks, activated_at_ms } => {
                         Closing::Ended { returned: slots & &lacks, activated_at_ms }
                     }
-                    // A target of an earlier release gives no details.
+                    // A target of format 8 gives no details.
                     Answer::Done => {
                         Closing::Ended { returned: Slots::default(), activated_at_ms: 0 }
                     }

@@ -9,7 +9,6 @@
 use model::operation::EventId;
 use model::request::poll::{ChangedKey, ChangesPoll, ChangesReply, PollReply};
 use model::response::Refusal;
-use model::version::TRACKING;
 use raft::Time;
 use state::keystore::Keystore;
 
@@ -88,11 +87,6 @@ impl Changes {
 
 /// Builds the reply to `poll`. A poll without a position gets only the position to start from.
 fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesReply, Refusal> {
-    // After its first reply, a client port sends transactions with key tracking to any server.
-    // Refuse the poll until all servers support tracking.
-    if local.version() < TRACKING {
-        return Err(Refusal::NotUpgraded);
-    }
     let keystore = &local.keystore;
     let mut encoded = Vec::new();
     let last = poll.after.and_then(|after| read(keystore, after, &mut encoded));
@@ -109,7 +103,7 @@ fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesReply, Refusal
     let newest = keystore.history().newest();
     let index = newest.revision.saturating_sub(keystore.history().revision_of(0));
     Ok(ChangesReply {
-        newest: Some(EventId { revision: index, ..newest }),
+        newest: EventId { revision: index, ..newest },
         encoded: encoded.into(),
         through: last.unwrap_or(EventId::end_of(keystore.applied())),
         log: format!("{}+{}", local.process.cluster, keystore.history().revision_of(0)).into(),

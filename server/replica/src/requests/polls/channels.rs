@@ -16,7 +16,6 @@ use model::limits::REPLY_PART_BYTES;
 use model::operation::{Audience, CHANNELS_DB, EventId, Message, Messages};
 use model::request::channels::{LEASE, OTHER_SHARD_PORT, drop_port_transaction};
 use model::request::poll::{MessagesPoll, MessagesReply, Poll, PollReply};
-use model::version::OMISSIONS;
 use raft::{Term, Time};
 
 use super::table::{Parked, Table};
@@ -100,10 +99,7 @@ impl Channels {
             // This server has applied everything that was committed before the poll arrived. A
             // cursor beyond the applied index must therefore belong to a different log.
             let is_known = after.revision <= local.keystore.applied();
-            // A port of an earlier release would not notice that messages were omitted.
-            let is_older = matches!(job.poll(), Some(Poll::Messages(it)) if it.origin < OMISSIONS);
-            let misses = |it: &[u8]| is_older && Messages(it).any(|it| it.omission().is_some());
-            let encoded = ring.read(after, MAX_REPLY_BYTES).filter(|it| is_known && !misses(it));
+            let encoded = ring.read(after, MAX_REPLY_BYTES).filter(|_| is_known);
             let is_for_other_shard = matches!(
                 job.poll(),
                 Some(Poll::Messages(it)) if it.port.starts_with(OTHER_SHARD_PORT)

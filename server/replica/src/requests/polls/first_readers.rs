@@ -7,10 +7,8 @@ use cluster::control::OrderOutcome;
 use model::commands::draft::CHANGES_PREFIX;
 use model::request::poll::Poll;
 use model::request::watch::ListItems;
-use model::response::Refusal;
 use model::settings::{Change, Source, TRACKED, WATCHED};
 use model::transaction::Transaction;
-use model::version::UNWATCHED_FEEDS;
 use raft::Term;
 
 use crate::requests::job::{Job, Step};
@@ -35,7 +33,7 @@ impl FirstReaders {
         let history = local.keystore.history();
         if matches!(job.poll(), Some(Poll::Changes(_))) {
             // Tracking does not wait, because the small history already has the keys.
-            if history.awaits_tracking() && local.version() >= UNWATCHED_FEEDS {
+            if history.awaits_tracking() {
                 // If this fails, the next poll tries again.
                 let _ = propose(now, local, TRACKED, &mut self.tracked_in);
             }
@@ -54,11 +52,6 @@ impl FirstReaders {
         match propose(now, local, WATCHED, &mut self.watched_in) {
             // If the log cannot be written, a history that already has values can still be watched.
             Err(_) if has_values => Ok(job),
-            // A member is too old for the setting, and so for watches.
-            Err(OrderOutcome::Refused(_)) => {
-                job.abandon(Refusal::NotUpgraded);
-                Err(Step::Done)
-            }
             Ok(()) | Err(_) => Err(Step::Throttle(job)),
         }
     }

@@ -18,11 +18,10 @@ use bytes::Bytes;
 use cluster::forward::AttemptOutcome;
 use model::commands::{Demand, Want};
 use model::limits::{MAX_ITEM_BYTES, MAX_POLLS, MAX_POLLS_BYTES};
-use model::operation::{Db, FIRST_HIGH_DB};
+use model::operation::Db;
 use model::request::poll::{KeysPoll, KeysReply, PollReply, QueueTicket, WaiterStage};
 use model::response::Refusal;
 use model::transaction::{Budget, Draft, Scope};
-use model::version::{COLLECTIONS, HIGH_DATABASES, RECEIPTS};
 use raft::{Index, Time};
 use state::command::Action;
 use state::keystore::Lookahead;
@@ -110,12 +109,8 @@ impl Waiters {
         if demand.is_misrouted(local.keystore.settings()) {
             (reply.is_ready, reply.was_empty) = (true, false);
         }
-        // A server of an earlier release may be relaying the poll, and would pass on neither
-        // receipts nor tags.
-        let has_receipts = local.version() >= RECEIPTS;
-        reply.knows_pop = has_receipts && tag != 0;
-        let parked_until =
-            (has_receipts && !hold.is_zero()).then(|| now.mono_us + hold.as_micros() as Time);
+        reply.knows_pop = tag != 0;
+        let parked_until = (!hold.is_zero()).then(|| now.mono_us + hold.as_micros() as Time);
 
         // Reply immediately if the command can run now, or if the keys of a new waiter are empty
         // and its poll cannot stay parked after a receipt.
@@ -142,12 +137,10 @@ impl Waiters {
     fn first_answer(&mut self, local: &LocalState, db: Db, demand: &mut Demand) -> KeysReply {
         self.issued += 1;
         let ticket = QueueTicket { term: local.node.term(), number: self.issued };
-        let needed = if db < Db::from(FIRST_HIGH_DB) { COLLECTIONS } else { HIGH_DATABASES };
-        let is_refused = local.version() < needed;
         read(local, None, db, |draft| KeysReply {
             ticket,
             ids: demand.resolve_ids(draft),
-            is_ready: is_refused || demand.must_run(draft),
+            is_ready: demand.must_run(draft),
             was_empty: demand.wants.iter().all(|(key, want)| want.available_count(draft, key) == 0),
             knows_pop: false,
         })

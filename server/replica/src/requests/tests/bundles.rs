@@ -1,8 +1,6 @@
 //! Tests for bundles: the transactions of a batch share an entry, but behave as if each had its
 //! own.
 
-use raft::NodeId;
-
 use super::transactions::batch;
 use super::*;
 
@@ -62,12 +60,4 @@ fn a_bundle_that_the_core_refuses_leaves_nothing_in_the_lookahead() {
     cluster.advance_ms(100);
     answers[0].is(":1 :2");
     answers[1].is(":3 :4");
-}
-
-#[test]
-fn an_older_member_gets_no_bundle() {
-    let mut cluster = Cluster::new(3);
-    cluster.driver(1).handle_link_up(NodeId(2), 4);
-    cluster.elect(1);
-    assert_eq!(cluster.entries_of(1, "incr n, incr n", ":1 :2"), 2);
 }

@@ -1,11 +1,8 @@
-//! Tests for databases 16 and above, which need format 6.
+//! Tests for databases 16 and above.
 
 use model::operation::EventKind;
-use model::version::NEWEST;
-use raft::NodeId;
 
 use super::*;
-use crate::requests::local::cluster::Versions;
 
 #[test]
 fn high_databases_are_isolated_from_scripts_and_each_other() {
@@ -48,37 +45,4 @@ fn flushall_flushes_only_high_databases_in_use() {
             assert_eq!(events.filter(|it| it.kind == EventKind::Flush).count(), 17);
         }
     }
-}
-
-#[test]
-fn high_databases_are_refused_while_a_member_is_older() {
-    let mut cluster = Cluster::new(3);
-    cluster.driver(1).handle_link_up(NodeId(2), 5);
-    cluster.elect(1);
-    cluster.command(1, "set k v").is("+OK");
-    let script = "eval redis.pcall('select',16)redis.call('del','k') 0";
-    for line in [
-        "select 16; del k",
-        "select 16; get k",
-        "move k 16",
-        "copy k k db 17",
-        "swapdb 0 255",
-        script,
-    ] {
-        assert!(cluster.command(1, line).text().unwrap().contains("finish the upgrade"), "{line}");
-    }
-    cluster.driver(1).handle_link_up(NodeId(2), 6);
-    cluster.command(1, "select 16; exists k").is("*2 +OK :0");
-    cluster.command(1, "move k 16").is(":1");
-}
-
-#[test]
-fn a_follower_waits_until_it_knows_the_version_of_its_leader() {
-    let mut cluster = Cluster::led(3);
-    cluster.driver(3).local.versions = Versions::new(NEWEST);
-    let answer = cluster.command(3, "select 16; incr k");
-    answer.expect_none();
-    cluster.driver(3).handle_link_up(NodeId(1), NEWEST);
-    cluster.wait_for(&answer);
-    answer.is("*2 +OK :1");
 }

@@ -1,7 +1,6 @@
 //! Tests that long transactions run on a thread and take effect atomically.
 
 use model::transaction::Budget;
-use raft::NodeId;
 
 use super::*;
 use crate::requests::Thresholds;
@@ -179,12 +178,6 @@ fn the_large_reply_of_a_script_that_only_reads_stays_out_of_the_log() {
     let before = cluster.last_index(1);
     assert!(cluster.command(3, script).text().unwrap().starts_with("$100000\r\n"));
     assert_eq!(cluster.last_index(1), before);
-    // For an older forwarder the script needs an entry, but the entry does not contain the reply.
-    cluster.driver(3).handle_link_up(NodeId(1), 4);
-    assert!(cluster.command(3, script).text().unwrap().starts_with("$100000\r\n"));
-    let logged: usize =
-        cluster.driver(1).local.node.commands_after(before).map(|it| it.0.len()).sum();
-    assert!((1..100).contains(&logged), "{logged}");
 }
 
 #[test]
@@ -198,18 +191,4 @@ fn a_script_that_stalls_is_abandoned() {
     later.is(":1");
     finish(&mut cluster, 1);
     cluster.command(1, "get a").is("$1 1");
-}
-
-#[test]
-fn a_cluster_with_an_older_member_gets_no_series() {
-    let mut cluster = Cluster::new(3);
-    cluster.driver(1).handle_link_up(NodeId(2), 3);
-    cluster.elect(1);
-    let before = cluster.last_index(1);
-    let write = |count| {
-        Vec::from_iter((0..count).map(|it| format!("setrange {count}-{it} 999999 x"))).join("; ")
-    };
-    assert!(cluster.command(1, &write(5)).text().unwrap().starts_with("*5"));
-    assert_eq!(cluster.last_index(1), before + 1);
-    assert!(cluster.command(1, &write(16)).text().unwrap().contains("too large, not executed"));
 }

@@ -1,7 +1,4 @@
-//! Tests that deadlines count only time without progress, and that older peers receive nothing that
-//! they cannot handle.
-
-use raft::NodeId;
+//! Tests that deadlines count only time without progress.
 
 use super::once::{counting, fail_over};
 use super::*;
@@ -82,18 +79,4 @@ fn write_on_hanging_disk_eventually_times_out() {
     answer.expect_none();
     cluster.work_ms(1, PAST_THE_DEADLINE_MS + 100);
     answer.expect(UNKNOWN);
-}
-
-#[test]
-fn an_older_peer_gets_no_progress_and_nothing_too_large() {
-    let mut cluster = counting();
-    cluster.driver(1).handle_link_up(NodeId(3), 3);
-    cluster.driver(3).handle_link_up(NodeId(1), 3);
-    assert!(cluster.driver(1).local.progress_recipients().eq([NodeId(2)]));
-    let many = cluster.command(3, &vec!["del k"; 10_001].join("; "));
-    assert!(many.text().unwrap().contains("finish the upgrade"));
-    cluster.command(1, "setrange k 999999 x").is(":1000000");
-    let large = cluster.command(3, &format!("mget{}; scan 0", " k".repeat(17)));
-    cluster.advance_ms(1000);
-    assert!(large.text().unwrap().starts_with("-STORELIMIT the reply is too large"));
 }

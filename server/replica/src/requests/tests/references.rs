@@ -2,7 +2,6 @@
 //! a copy.
 
 use cluster::forward::WriteIds;
-use raft::NodeId;
 use state::keystore::sessions::Sessions;
 
 use super::transactions::batch;
@@ -114,13 +113,4 @@ fn reference_encoding_is_stable() {
     cluster.command(1, "getdel k");
     let entry = cluster.driver(1).local.node.commands_after(before).last().unwrap().0.clone();
     assert!(entry.ends_with(b"\x08\xff\x03\0\0\0\x06\xe8\x07\0\0\x01k"), "{entry:?}");
-}
-
-#[test]
-fn an_older_member_gets_the_whole_reply() {
-    let mut cluster = Cluster::new(3);
-    cluster.driver(1).handle_link_up(NodeId(2), 4);
-    cluster.elect(1);
-    cluster.command(1, "setrange k 999 x").is(":1000");
-    assert!(run(&mut cluster, 1, "getdel k").1 > 1000);
 }

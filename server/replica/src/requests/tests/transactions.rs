@@ -2,7 +2,6 @@
 //! complete reply.
 
 use model::transaction::{Builder, ReplyEncoding, ReplyShape, Transaction};
-use raft::NodeId;
 use state::keystore::{KeystoreLimits, sessions};
 
 use super::*;
@@ -143,20 +142,6 @@ fn memory_limit_refuses_transactions_atomically() {
 }
 
 #[test]
-fn no_transaction_runs_behind_an_unapplied_entry_of_an_older_format() {
-    let mut cluster = Cluster::new(3);
-    cluster.driver(1).handle_link_up(NodeId(2), 2);
-    cluster.elect(1);
-    cluster.play(1, &set("n", "0")).expect("STORED\r\n");
-    // The lookahead would mistake the second request for a write without a session.
-    let older = [cluster.ask(1, "session a\r\n"), cluster.ask(1, "incr n 100 @a.1.1\r\n")];
-    cluster.driver(1).handle_link_up(NodeId(2), 3);
-    let answer = cluster.command(1, "incr n");
-    older[1].expect("100\r\n");
-    answer.is(":101");
-}
-
-#[test]
 fn a_small_change_of_a_large_item_is_a_small_entry() {
     let mut cluster = Cluster::led(1);
     let large = "x".repeat(100_000);
@@ -214,17 +199,4 @@ fn a_read_misses_what_has_expired_in_any_database() {
     cluster.command(3, "select 5; pttl k").is("*2 +OK :0");
     cluster.advance_ms(10);
     cluster.command(3, "select 5; get k").is("*2 +OK $-1");
-}
-
-#[test]
-fn nothing_is_written_or_sent_that_an_older_member_cannot_read() {
-    let mut cluster = Cluster::new(3);
-    cluster.driver(1).handle_link_up(NodeId(2), 2);
-    cluster.driver(3).handle_link_up(NodeId(1), 2);
-    cluster.elect(1);
-    for id in [1, 3] {
-        assert!(cluster.command(id, "set k v").text().unwrap().contains("finish the upgrade"));
-    }
-    cluster.driver(1).handle_link_up(NodeId(2), 3);
-    cluster.command(1, "set k v").is("+OK");
 }

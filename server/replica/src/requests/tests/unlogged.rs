@@ -4,7 +4,6 @@ use cluster::forward::open_session;
 use frontend::Batch;
 use model::limits::SESSION_TTL;
 use model::transaction::Budget;
-use raft::NodeId;
 use state::keystore::sessions::{LONGEST_PAUSE_MS, Limits};
 
 use super::*;
@@ -169,13 +168,6 @@ fn a_session_that_only_polls_stays_open() {
     }
     assert_eq!(entries, 10, "one a minute");
     cluster.repeated("incr n").is(":1");
-}
-
-#[test]
-fn the_writes_of_an_older_forwarder_are_logged() {
-    let mut cluster = Cluster::with_session();
-    cluster.driver(3).handle_link_up(NodeId(1), 4);
-    assert_eq!(cluster.entries_of(3, "lpop q", "$-1"), 1);
 }
 
 #[test]

@@ -25,7 +25,7 @@ use model::limits::{DEFAULT_SCRIPT_TIME, MAX_SCRIPT_TIME, REPORT_INTERVAL};
 use model::operation::Stamp;
 use model::settings::SCRIPT_TIME;
 use model::transaction::{Budget, Reply, RunOutput, ServerInfo, Transaction};
-use model::version::{HIGH_DATABASES, TRANSACTIONS};
+use model::version::TRANSACTIONS;
 use raft::{Index, Term};
 use script::Scripts;
 use state::command::{Action, HOUSEKEEPING_REPLY};
@@ -257,7 +257,6 @@ fn facts(local: &LocalState) -> ServerInfo {
         ("active_defrag_key_misses", unmoved),
         ("total_active_defrag_time", telemetry.defragmenting.total_ms),
     ];
-    let mut members = node.membership().members.keys();
     ServerInfo {
         server_name: process.info.name.clone(),
         cluster: process.cluster.to_string(),
@@ -281,8 +280,6 @@ fn facts(local: &LocalState) -> ServerInfo {
         totals: totals.chain(own_totals).collect(),
         baseline: telemetry.baseline.clone(),
         mean_deadlines_ms: keystore.mean_deadlines_ms().collect(),
-        has_server_without_high_databases: members
-            .any(|id| !local.versions.may_both_support(*id, HIGH_DATABASES)),
         is_log_failing: obstacles.refusal_for_commits().is_some(),
         is_checkpoint_failing: obstacles.trouble == Some(Trouble::NoCheckpoint),
         is_checkpointing: process.counters.is_checkpointing(),

@@ -10,7 +10,6 @@ use model::response::Response;
 use model::transaction::{
     Budget, DeferredTrees, Edit, Effects, Reply, RunOutput, ServerInfo, Spliced, Transaction,
 };
-use model::version::LONG_WORK;
 use protocol::{Protocol, Replies};
 use script::Scripts;
 use state::command::{Action, Command, Part, Payload, Piece, RequestId};
@@ -77,9 +76,7 @@ impl Task {
         let view = View { keystore: &self.keystore, lookahead, now: self.stamp, facts };
         let run =
             if self.was_out_of_memory { Transaction::run_after_oom } else { Transaction::run };
-        if self.stamp.version >= LONG_WORK {
-            self.budget.encoded_tree_bytes = self.part_bytes;
-        }
+        self.budget.encoded_tree_bytes = self.part_bytes;
         let mut done = run(&self.transaction, &view, &mut self.scripts, self.budget);
         self.scripts.take_cpu_time();
         let RunOutput { keys_read, hits, needs_memory: needs_room, .. } = done;
@@ -143,7 +140,7 @@ impl Task {
             self.push_parts(&view.split_effects(&run, self.part_bytes), false, &mut entries);
         });
         let pieces = view.split_effects(&Effects { changes, ..effects }, self.part_bytes);
-        if entries.is_empty() && (pieces.len() == 1 || self.stamp.version < LONG_WORK) {
+        if entries.is_empty() && pieces.len() == 1 {
             return [payload(&Command::new(self.stamp, self.id, Action::Effects(effects)))].into();
         }
         self.push_parts(&pieces, true, &mut entries);

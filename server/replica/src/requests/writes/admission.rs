@@ -24,7 +24,6 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use model::operation::{OpenSession, Operation, Stamp};
 use model::response::{Prefetcher, Refusal};
-use model::version::LONG_WORK;
 use raft::{Index, Term, Time};
 use state::command::Action;
 use state::keystore::sessions::{Sessions, WriteStatus};
@@ -352,7 +351,7 @@ impl Evictions {
             return;
         }
         let may_evict = local.node.is_leader() && local.obstacles.refusal_for_writes().is_none();
-        if may_evict && local.keystore.has_too_many_scripts() && local.version() >= LONG_WORK {
+        if may_evict && local.keystore.has_too_many_scripts() {
             self.victims.push(local.keystore.choose_scripts_to_evict());
         }
         let keystore = &mut local.keystore;

@@ -10,7 +10,6 @@ use std::time::Duration;
 use bytes::BytesMut;
 use frontend::Wait;
 use model::operation::Stamp;
-use model::version::LONG_WORK;
 use raft::{Entry, Index, Term};
 use state::command::{Command, MAX_STAMP_BYTES, Payload};
 
@@ -97,7 +96,7 @@ impl Proposals {
 
             // Log the keys of the reads before this write, so that every server retains their
             // items for a retry (`reads/retained.rs`).
-            if next < position && command.id.is_some() && stamp.version >= LONG_WORK {
+            if next < position && command.id.is_some() {
                 reads.clear();
                 job.pack_reads(next..position, &mut reads);
                 command.reads = &reads;

@@ -12,7 +12,6 @@
 use model::operation::{Operation, Stamp};
 use model::response::Refusal;
 use model::transaction::Source;
-use model::version::SHARDS;
 
 use crate::requests::job::{Job, Step};
 use crate::requests::local::LocalState;
@@ -30,8 +29,7 @@ pub(crate) fn admit_operations(
 ) -> Result<Box<Job>, Step> {
     // An unapplied entry can turn the cluster into a shard only if a setup of shards has begun, or
     // if an earlier leader wrote the entry. Otherwise, the applied state is enough.
-    let is_in_doubt =
-        stamp.version >= SHARDS && (local.may_become_shard() || local.has_earlier_terms_to_apply());
+    let is_in_doubt = local.may_become_shard() || local.has_earlier_terms_to_apply();
     let is_shard = match is_in_doubt {
         false => local.shard_layout().is_some(),
         true if !executor.look_ahead(local) => return Err(Step::Throttle(job)),

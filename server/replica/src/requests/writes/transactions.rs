@@ -19,10 +19,9 @@ use bytes::BytesMut;
 use frontend::LogPosition;
 use model::limits::REPLY_PART_BYTES;
 use model::operation::Stamp;
-use model::response::{PREFETCH_KEYS, Refusal};
+use model::response::PREFETCH_KEYS;
 use model::settings::Class;
 use model::transaction::{OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, Requirements, RunOutput};
-use model::version::{BUNDLES, TRANSACTIONS};
 use state::command::{Action, Command, Payload, RequestId};
 use state::keystore::sessions::WriteStatus;
 
@@ -123,9 +122,6 @@ impl Proposer<'_> {
     /// these is answered.
     #[inline]
     pub(crate) fn propose(&mut self, now: Now, stamp: Stamp, mut job: Box<Job>) -> Step {
-        if stamp.version < TRANSACTIONS {
-            return self.await_upgrade(now, job);
-        }
         if job.is_done_in_part() {
             // Send the replies so far. The remaining requests are resent with a fresh time limit.
             job.finish_in_part();
@@ -224,7 +220,7 @@ impl Proposer<'_> {
             // Run the transaction. If its entry can refer to a key instead of holding the reply,
             // the limit on logged reads does not apply.
             let mut done = self.executor.run(self.local, transaction, stamp, is_guarded);
-            let refers_to_key = is_guarded && referred_key(transaction, &done, stamp).is_some();
+            let refers_to_key = is_guarded && referred_key(transaction, &done).is_some();
             if !refers_to_key && !reads.admit(transaction, &done) {
                 return StopReason::LargeRead;
             }
@@ -332,7 +328,6 @@ impl Proposer<'_> {
         // Do not bundle a transaction that would be the only one in its bundle, that depends on its
         // log index, or that is large.
         let needs_own_entry = (proposed.bundle.is_none() && position + 1 == proposed.planned_end)
-            || stamp.version < BUNDLES
             || effects.flushes_or_swaps()
             || done.observed_revision
             || effects.changes.len() + done.reply.bytes() > MAX_BUNDLED_EFFECTS_BYTES;
@@ -349,7 +344,7 @@ impl Proposer<'_> {
             (Some(_), Reply::Bulk(_) | Reply::Array(_)) => {
                 let view = view_of(self.local, Some(&self.executor.lookahead), stamp);
                 let transaction = job.batch.requests[position].transaction();
-                match transaction.and_then(|it| referred_key(it, done, stamp)) {
+                match transaction.and_then(|it| referred_key(it, done)) {
                     Some(key) => view.encode_read(&done.reply, (0, key), reply),
                     None => view.encode_reply(done, reply),
                 }
@@ -428,21 +423,6 @@ impl Proposer<'_> {
     fn is_repeat(&self, stamp: Stamp, id: Option<RequestId>) -> bool {
         let known = id.map(|id| self.local.keystore.look_up_write(id, stamp));
         matches!(known, Some(WriteStatus::Applied(_)))
-    }
-
-    /// Handles transactions while some member may be unable to decode their entries. If this leader
-    /// has not connected to that member yet, the batch waits briefly instead of being refused.
-    fn await_upgrade(&self, now: Now, mut job: Box<Job>) -> Step {
-        let mut members = self.local.node.membership().members.keys();
-        let may_be_upgraded =
-            members.all(|member| self.local.versions.may_both_support(*member, TRANSACTIONS));
-        if job.attempt.may_have_executed()
-            || (may_be_upgraded && now.mono() + DEADLINE_MARGIN < job.deadline)
-        {
-            return Step::Throttle(job);
-        }
-        job.refuse_writes(Refusal::NotUpgraded);
-        Step::Route(job)
     }
 
     /// Returns whether a memory or disk limit applies to the items.

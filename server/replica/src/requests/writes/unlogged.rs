@@ -29,8 +29,7 @@
 //! | A retry runs the write after later writes of its batch. | The write is either logged with those writes or answered before they run. |
 //! | The session expires while in use. | A write is logged if its session needs a refresh. |
 //!
-//! A session needs a refresh if no entry has used it for `SESSION_REFRESHED_AFTER`. Writes that
-//! were forwarded by an older release are always logged.
+//! A session needs a refresh if no entry has used it for `SESSION_REFRESHED_AFTER`.
 //!
 //! An unlogged write leaves a gap in its session's sequence numbers. That is harmless, because
 //! reads leave gaps too.
@@ -41,7 +40,6 @@ use frontend::Wait;
 use model::limits::SESSION_REFRESHED_AFTER;
 use model::operation::Stamp;
 use model::transaction::{ReplyEncoding, RunOutput, Transaction};
-use model::version::UNLOGGED_WRITES;
 use raft::{Index, Term};
 use state::keystore::Keystore;
 
@@ -55,8 +53,7 @@ const FIRST_REQUEST: u64 = 1 << 63;
 /// nothing.
 pub(super) fn may_skip_log(local: &LocalState, job: &Job, stamp: Stamp) -> bool {
     let LocalState { node, keystore, .. } = local;
-    let is_of_redis_client =
-        |it: &Transaction| it.form != ReplyEncoding::Packed && it.origin() >= UNLOGGED_WRITES;
+    let is_of_redis_client = |it: &Transaction| it.form != ReplyEncoding::Packed;
     let has_fresh_session = || {
         let clock_ms = keystore.session_clock_ms(stamp);
         let age_ms = keystore.sessions().age_ms(job.attempt.ids().session, clock_ms);

@@ -435,8 +435,7 @@ impl Cluster {
                 let bytes = requests.len();
                 let requests = decode_requests(requests).expect("requests");
                 let origin = Arc::new(ForwardOrigin { from, replies });
-                let mut batch = Batch::new(requests, BytesMut::new(), bytes, origin);
-                batch.needs_one_frame = !server.driver.local.supports_long_work(NodeId(frame.from));
+                let batch = Batch::new(requests, BytesMut::new(), bytes, origin);
                 server.driver.handle_forwarded(now, from, ids, batch);
             }
             ForwardFrame::Reply { number, reply } => {
