@@ -1,3 +1,5 @@
+use model::version::NEWEST;
+
 use super::*;
 
 #[test]
