@@ -44,28 +44,25 @@ impl World {
         let rng = &mut Rng::new(self.plan.seed, 516);
         let host = *rng.pick(&Vec::from_iter(self.members()));
         match rng.below(4) {
-            0 => self.meet_earlier_release(own.cluster),
+            0 => self.meet_refusing_balancer(own.cluster),
             1 => self.meet_copies(host, &own),
             kind => self.meet_lost_cluster(host, &own, own.writes.min(kind - 2)),
         }
     }
 
-    /// Each server meets a stranger, and then a copy that makes no claim.
-    fn meet_earlier_release(&mut self, own: ClusterId) {
+    /// Each server is refused by a stranger's load balancer, and then by that of a recovered copy.
+    fn meet_refusing_balancer(&mut self, own: ClusterId) {
         let successor = own.successor(self.plan.seed);
         self.regions.survivor = Some(successor);
         for host in 0..self.hosts.len() {
-            self.give(host, Input::MetOtherCluster(ClusterId(successor.0 ^ 1)));
-            let refusal = ToServer::Refused {
-                why: String::new(),
-                cluster: Some(successor),
-                dismissed: false,
-            };
-            let meeting = match host % 2 {
-                0 => Input::MetOtherCluster(successor),
-                _ => Input::FromLb { lb: address_of(0), message: refusal },
-            };
-            self.give(host, meeting);
+            // A server without a leader would stop because of the stranger.
+            let has_leader =
+                self.hosts[host].driver().is_some_and(|it| it.node().leader().is_some());
+            let stranger = has_leader.then_some(ClusterId(successor.0 ^ 1));
+            for cluster in [stranger, Some(successor)].into_iter().filter(Option::is_some) {
+                let message = ToServer::Refused { why: String::new(), cluster, dismissed: false };
+                self.give(host, Input::FromLb { lb: address_of(0), message });
+            }
         }
         self.let_settle();
         self.expect_stopped();

@@ -323,7 +323,7 @@ impl World {
         {
             return self.reject(number, batch, why);
         }
-        self.give(host, Input::Routed { link: number.0, newest: model::version::NEWEST, frame });
+        self.give(host, Input::Routed { link: number.0, frame });
     }
 
     /// Tells a load balancer that its sending `number` was not executed.

@@ -73,7 +73,7 @@ pub use database::{
 pub(crate) use database::{put_slot, take_slot};
 pub use delete::Delete;
 pub use delete_prefix::DeletePrefix;
-pub use event::{Event, EventFormat, EventId, EventKind, Events, REVISION_OFFSET};
+pub use event::{Event, EventId, EventKind, Events, REVISION_OFFSET};
 pub use flush::Flush;
 pub use item::{
     CACHED_SCRIPT, Change, EXPIRY_STEP_MS, ItemType, ItemView, LOCK_SUFFIX, Marks, NewValue, Stamp,

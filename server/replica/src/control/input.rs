@@ -38,8 +38,6 @@ pub enum Input {
     Routed {
         /// The number that identifies the load balancer's link.
         link: u64,
-        /// The newest protocol version that the load balancer supports.
-        newest: u32,
         /// The frame's contents.
         frame: Bytes,
     },
@@ -83,9 +81,6 @@ pub enum Input {
     LinkLost(NodeId),
     /// A member refused to let this server participate, for the given reason.
     RefusedByPeer(String),
-    /// A new link reached a server of another cluster, which has the given ID. That server runs an
-    /// earlier release, which does not send the claim that `Input::Rival` carries.
-    MetOtherCluster(cluster::ids::ClusterId),
     /// A server of a rival cluster sent its claim, the description of its cluster that is used to
     /// decide which of the two clusters prevails.
     Rival(Box<cluster::rivals::Claim>),

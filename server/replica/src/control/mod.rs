@@ -305,8 +305,8 @@ impl Replica {
                     self.refuse_frame(now, Forwarder::Peer(from), &why, devices);
                 }
             }
-            Input::Routed { link, newest, frame } => {
-                if let Err(why) = self.handle_lb_frame(now, link, newest, &frame, devices) {
+            Input::Routed { link, frame } => {
+                if let Err(why) = self.handle_lb_frame(now, link, &frame, devices) {
                     self.refuse_frame(now, Forwarder::LoadBalancer(link), &why, devices);
                 }
             }
@@ -336,7 +336,6 @@ impl Replica {
                 driver.handle_link_lost(now, peer);
             }
             Input::RefusedByPeer(why) => shutdown.refuse(why),
-            Input::MetOtherCluster(cluster) => shutdown.end_if_superseded(cluster, driver),
             Input::Rival(claim) => self.rivals().handle_claim(now, *claim, devices),
             Input::LeaderGone { leader, term } => leader_gone(now, leader, term, driver, devices),
             Input::Syncing(mark) => files.log.syncing(mark),

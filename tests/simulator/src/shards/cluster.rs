@@ -11,7 +11,6 @@ use cluster::ids::ClusterId;
 use lb::cluster::registry::LinkId;
 use model::request::Request;
 use model::shards::{Layout, Member};
-use model::version::NEWEST;
 use raft::{Index, Time};
 use replica::control::Input;
 use replica::requests::{Forwarder, Now};
@@ -335,7 +334,7 @@ impl Cluster {
     fn send_to_server(&mut self, now: Now, link: LinkId, output: ToLink, rng: &mut Rng) {
         let Some(&(host, server)) = self.links.get(&link) else { return };
         let input = match output {
-            ToLink::Frame(frame) => Input::Routed { link: link.0, newest: NEWEST, frame },
+            ToLink::Frame(frame) => Input::Routed { link: link.0, frame },
             ToLink::Message(message) => {
                 Input::FromLb { lb: self.site.hosts()[host].peer, message: *message }
             }

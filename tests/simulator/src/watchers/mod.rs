@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::collections::MAX_LEAF_BYTES;
-use model::operation::{EventFormat, EventId, EventKind, ItemType, StoreVerb};
+use model::operation::{EventId, EventKind, ItemType, StoreVerb};
 use model::request::poll::EventsPoll;
 use model::response::Refusal;
 use model::settings::SINCE_VERSION;
@@ -274,7 +274,6 @@ impl World {
             after,
             count: 0,
             wait: SENTINEL_WAIT,
-            format: EventFormat::V5,
         };
         self.send_question(SENTINEL, Question::Poll(poll), &Vec::from_iter(self.members()));
     }

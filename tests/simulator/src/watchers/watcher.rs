@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::operation::{EventFormat, EventId};
+use model::operation::EventId;
 use model::request::Request;
 use model::request::poll::{EventsPoll, EventsReply, TooOld};
 use model::request::watch::{ListItems, Page};
@@ -94,7 +94,6 @@ impl Watcher {
             after,
             count,
             wait,
-            format: EventFormat::V5,
         })
     }
 

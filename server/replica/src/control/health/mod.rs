@@ -299,9 +299,7 @@ impl Health {
             && driver.local.transfer(now, Some(better), HandOver::Trouble(trouble)).is_ok()
         {
             self.may_hand_over_at = at + RETRY_AFTER_US;
-            if driver.local.supports_colocation(better) {
-                send_to_peer(better, &ToPeer::TooSlow { term: self.term }, devices);
-            }
+            send_to_peer(better, &ToPeer::TooSlow { term: self.term }, devices);
             let trouble = trouble.name();
             let to = better.0;
             tracing::warn!(trouble, to, "leadership is handed over: this server is slow");

@@ -305,18 +305,7 @@ impl Versions {
 
     /// Returns whether both this server and `peer` are known to support `version`.
     pub(crate) fn both_support(&self, peer: NodeId, version: u32) -> bool {
-        self.others.contains_key(&peer) && self.may_both_support(peer, version)
-    }
-
-    /// Returns the newest version that both this server and `peer` support, if known.
-    pub(crate) fn common_version(&self, peer: NodeId) -> Option<u32> {
-        self.others.get(&peer).map(|newest| self.own.min(*newest))
-    }
-
-    /// Returns whether both this server and `peer` may support `version`. A peer whose version is
-    /// unknown is assumed to.
-    pub(crate) fn may_both_support(&self, peer: NodeId, version: u32) -> bool {
-        self.own >= version && self.others.get(&peer).is_none_or(|newest| *newest >= version)
+        self.own >= version && self.others.get(&peer).is_some_and(|newest| *newest >= version)
     }
 
     /// Returns the version in which to write new entries: the newest version that all members

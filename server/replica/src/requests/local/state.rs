@@ -5,10 +5,8 @@
 use bytes::BytesMut;
 use cluster::control::{HandOver, Trouble};
 use model::operation::Stamp;
-use model::settings::SINCE_VERSION;
 use model::shards::{Layout, Stage};
 use model::transaction::KillSwitch;
-use model::version::LONG_WORK;
 use raft::{Entry, Index, NodeId, Term, TransferError};
 use state::command::{Action, Command, Payload};
 use state::keystore::{Keystore, KeystoreLimits};
@@ -237,24 +235,7 @@ impl LocalState {
     /// leader.
     pub(crate) fn progress_recipients(&self) -> impl Iterator<Item = NodeId> {
         let members = self.node.membership().members.keys().copied();
-        members.filter(|peer| self.node.is_leader() && self.supports_long_work(*peer))
-    }
-
-    /// Returns whether both this server and `peer` support progress signals and long frames.
-    pub(crate) fn supports_long_work(&self, peer: NodeId) -> bool {
-        self.versions.both_support(peer, LONG_WORK)
-    }
-
-    /// Returns whether both this server and `peer` support moving leadership to the Sentinel
-    /// master's host.
-    pub(crate) fn supports_colocation(&self, peer: NodeId) -> bool {
-        self.versions.both_support(peer, model::version::COLOCATION)
-    }
-
-    /// Returns whether both this server and `peer` are known to maintain the list of load
-    /// balancers.
-    pub(crate) fn supports_lb_list(&self, peer: NodeId) -> bool {
-        self.versions.both_support(peer, model::version::LB_LIST)
+        members.filter(|peer| self.node.is_leader() && *peer != self.node.id())
     }
 
     /// Applies new keystore limits and the lease read setting.
@@ -267,11 +248,6 @@ impl LocalState {
     pub(crate) fn handle_link_up(&mut self, peer: NodeId, newest: u32) {
         self.versions.set(peer, newest);
         self.clock.peer_connected(peer);
-    }
-
-    /// Returns whether a member is known to run a release without cluster settings.
-    pub(crate) fn lacks_settings(&self, peer: NodeId) -> bool {
-        !self.versions.may_both_support(peer, SINCE_VERSION)
     }
 
     /// Sets the intervals of integrity checks.
