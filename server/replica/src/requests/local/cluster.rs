@@ -11,7 +11,7 @@ use cluster::control::{Cause, HandOver, MemberInfo, MemberRecord, Role};
 use cluster::ids::ServerId;
 use hashbrown::HashMap;
 use model::operation::Stamp;
-use model::version::OLDEST;
+use model::version::OLDEST_PEER;
 use raft::{Change, NodeId, RoleKind, Term, Time};
 use serde::{Deserialize, Serialize};
 
@@ -305,18 +305,7 @@ impl Versions {
 
     /// Returns whether both this server and `peer` are known to support `version`.
     pub(crate) fn both_support(&self, peer: NodeId, version: u32) -> bool {
-        self.others.contains_key(&peer) && self.may_both_support(peer, version)
-    }
-
-    /// Returns the newest version that both this server and `peer` support, if known.
-    pub(crate) fn common_version(&self, peer: NodeId) -> Option<u32> {
-        self.others.get(&peer).map(|newest| self.own.min(*newest))
-    }
-
-    /// Returns whether both this server and `peer` may support `version`. A peer whose version is
-    /// unknown is assumed to.
-    pub(crate) fn may_both_support(&self, peer: NodeId, version: u32) -> bool {
-        self.own >= version && self.others.get(&peer).is_none_or(|newest| *newest >= version)
+        self.own >= version && self.others.get(&peer).is_some_and(|newest| *newest >= version)
     }
 
     /// Returns the version in which to write new entries: the newest version that all members
@@ -331,7 +320,7 @@ impl Versions {
             return newest.version;
         }
         let others = node.membership().members.keys().filter(|id| **id != node.id());
-        let supported = others.map(|id| self.others.get(id).copied().unwrap_or(OLDEST));
+        let supported = others.map(|id| self.others.get(id).copied().unwrap_or(OLDEST_PEER));
         supported.fold(self.own, u32::min).max(newest.version)
     }
 }
