@@ -1,4 +1,4 @@
-//! The store's client library, command-line client and load generator.
+//! The store's client library.
 //!
 //! - [`Cluster`] finds the leader through load balancers or known servers, and retries each request
 //!   until its deadline. Writes carry ids, so they take effect only once however often they are
@@ -9,17 +9,6 @@
 //! - [`watch`] follows the changes to the keys under a prefix, or maintains a local copy of them.
 //! - [`Lock`] is a distributed lock that one client holds at a time.
 //! - [`status`] asks a load balancer or server for the state of its cluster.
-//!
-//! The remaining items require the `cli` feature, which is enabled by default. Without it, the
-//! crate does not depend on clap, rustyline or indicatif.
-//!
-//! - [`run`] runs the `client` command and returns its exit code.
-//! - [`transfer`] copies items from one store to another.
-//! - [`migration`] moves the clients of a running memcached server to the cluster.
-//! - [`mod@bench`] benchmarks a server.
-//! - [`lbs`], [`values`] and [`output`] are shared with the `store` command. They parse addresses
-//!   and durations, and end a command when its output pipe is closed.
-//! - [`v0`] provides this crate's API as it was in release b67f1a9.
 //!
 //! # Examples
 //!
@@ -50,18 +39,6 @@
 //! # }
 //! ```
 
-#[cfg(feature = "cli")]
-mod cli;
-#[cfg(feature = "cli")]
-pub mod migration;
-#[cfg(feature = "cli")]
-pub mod transfer;
-#[cfg(feature = "cli")]
-#[deprecated(
-    note = "use the names at the root of the crate: docs/reference/compatibility.md maps them"
-)]
-pub mod v0;
-
 pub use client_core::api::cluster::{Cluster, Outcome};
 pub use client_core::api::lock::{Lock, LockOptions};
 pub use client_core::api::meta::{Item, MetaCount, MetaDelete, MetaGet, MetaSet};
@@ -74,10 +51,3 @@ pub use client_core::routing::hedge as race;
 pub use client_core::routing::router::Options;
 pub use cluster::status::NodeKind;
 pub use model::operation::{Delta, StoreVerb};
-
-#[cfg(feature = "cli")]
-pub use cli::{Console, closed_pipe as output, command_line, lbs, run, values};
-#[cfg(feature = "cli")]
-pub use client_core::bench;
-#[expect(deprecated, reason = "programs for release b67f1a9 use it")]
-pub use client_core::error::Role;

@@ -1,4 +1,4 @@
-//! The `client` binary, a thin wrapper around the `client` crate.
+//! The `client` binary, a thin wrapper around the crate `client_tools`.
 
 use std::io::{self, BufWriter, IsTerminal};
 use std::process::ExitCode;
@@ -9,12 +9,12 @@ fn main() -> ExitCode {
     let mut stdin = stdin.lock();
     let mut stdout = BufWriter::new(io::stdout().lock());
     let mut stderr = io::stderr();
-    let mut console = client::Console {
+    let mut console = client_tools::Console {
         stdin: &mut stdin,
         stdout: &mut stdout,
         stderr: &mut stderr,
         interactive,
         is_process: true,
     };
-    ExitCode::from(client::run(std::env::args_os(), &mut console))
+    ExitCode::from(client_tools::run(std::env::args_os(), &mut console))
 }

@@ -5,7 +5,7 @@
 //! etcd has no per-key TTLs, so keys with the same kind of value share a lease.
 //!
 //! ```text
-//! cargo run --release -p store-client --example etcd_load -- \
+//! cargo run --release -p store-client-bench --example etcd_load -- \
 //!     --endpoint 127.0.0.1:2379 --endpoint 127.0.0.1:22379 --target-leader --op set
 //! ```
 
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use clap::Parser;
 use h2::client::SendRequest;
-use store_client::bench::{Operation, Plan, Results, Sampler, Shape, Stopwatch, Tally};
+use store_client_bench::{Operation, Plan, Results, Sampler, Shape, Stopwatch, Tally};
 use tokio::task::JoinSet;
 
 use grpc::{Failure, call, field_bytes, field_number, leader, open, push_field};

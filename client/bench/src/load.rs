@@ -30,8 +30,8 @@ use super::scanner::Scanner;
 use super::socket::Socket;
 use super::targets::{Targets, local_error};
 use super::workload::Workload;
-use crate::connection::unix_socket;
-use crate::error::{ADVICE_SERVER, Error, Tried};
+use client_core::connection::unix_socket;
+use client_core::error::{ADVICE_SERVER, Error, Tried};
 
 /// A cell that ends the benchmark early when it is set. Its value is the exit code for the process.
 pub type Ends = OnceLock<u8>;

@@ -5,7 +5,7 @@
 
 use super::message::{Kind, Reply, Step, Template};
 use super::options::{RedisPlan, RedisWorkload};
-use crate::connection::protocol::put_redis_command;
+use client_core::connection::protocol::put_redis_command;
 
 /// A rate limiter script. It increments a counter, and the first request starts the time window.
 pub(super) const SCRIPT: &str = "local n = redis.call('INCR', KEYS[1]) \

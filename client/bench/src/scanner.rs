@@ -7,7 +7,7 @@ use super::message::{Kind, Reply, Step};
 use super::options::RedisPlan;
 use super::redis::{NextPart, Replies};
 use super::workload::Keys;
-use crate::connection::protocol::{Line, MAX_REPLY_LINE_BYTES};
+use client_core::connection::protocol::{Line, MAX_REPLY_LINE_BYTES};
 
 /// The scanner's position within the reply to a get.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

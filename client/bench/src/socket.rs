@@ -10,9 +10,9 @@ use rustls::{ClientConnection, StreamOwned};
 use super::options::{RedisPlan, RedisWorkload};
 use super::redis::{SCRIPT, SCRIPT_SHA};
 use super::targets::Targets;
-use crate::connection::ACCESS_PROBE;
-use crate::connection::access::Access;
-use crate::connection::protocol::{MAX_REPLY_LINE_BYTES, put_redis_command};
+use client_core::connection::ACCESS_PROBE;
+use client_core::connection::access::Access;
+use client_core::connection::protocol::{MAX_REPLY_LINE_BYTES, put_redis_command};
 
 /// The read timeout during connection setup. A server takes half a second to reject a wrong
 /// password. In unit tests, the timeout only guards against a hang.

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::options::RedisPlan;
-use crate::api::cluster::Cluster;
-use crate::connection::access::Access;
-use crate::error::Error;
-use crate::routing::router::Options;
+use client_core::api::cluster::Cluster;
+use client_core::connection::access::Access;
+use client_core::error::Error;
+use client_core::routing::router::Options;
 
 /// The timeout for a server lookup during a run. It is short because the load pauses in the
 /// meantime.
@@ -80,7 +80,7 @@ impl Targets {
     /// Returns the addresses of all target servers, separated by commas, for the report.
     pub(crate) fn format_servers(&self) -> String {
         let texts: Vec<String> =
-            self.servers.iter().copied().map(crate::connection::unix_socket::shown).collect();
+            self.servers.iter().copied().map(client_core::connection::unix_socket::shown).collect();
         texts.join(",")
     }
 

@@ -5,8 +5,8 @@ use clap::Parser;
 use fake_server::{Act, Fake, refusing_address, reply};
 
 use super::*;
-use crate::connection::access::Access;
-use crate::routing::router::Options;
+use client_core::connection::access::Access;
+use client_core::routing::router::Options;
 
 #[derive(Parser)]
 struct Line {

@@ -27,7 +27,7 @@ pub const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// The default ports of a load balancer, for clients and for servers.
 pub const LB_PORTS: [Port; 2] =
-    [Port::Exactly(client::lbs::CLIENT_PORT), Port::Exactly(LB_SERVER_PORT)];
+    [Port::Exactly(client_tools::lbs::CLIENT_PORT), Port::Exactly(LB_SERVER_PORT)];
 
 /// The default port of a load balancer for the dashboard and metrics.
 const LB_HTTP_PORT: u16 = 5080;

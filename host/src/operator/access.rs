@@ -11,7 +11,8 @@ use std::sync::OnceLock;
 
 use base::input::RedisUrl;
 use clap::{Args, FromArgMatches};
-use client::{Access, AccessArgs};
+use client::Access;
+use client_tools::AccessOptions;
 use frontend::AccessFiles;
 use transport::ClusterKey;
 
@@ -59,11 +60,12 @@ fn read() -> anyhow::Result<Access> {
 }
 
 /// Reads the credentials from the environment. Parsing an empty command line makes clap take every
-/// option of [`AccessArgs`] from its environment variable.
+/// option of [`AccessOptions`] from its environment variable.
 fn access_from_env() -> anyhow::Result<Access> {
-    let variables = AccessArgs::augment_args(clap::Command::new("variables").no_binary_name(true));
+    let variables =
+        AccessOptions::augment_args(clap::Command::new("variables").no_binary_name(true));
     let variables = variables.try_get_matches_from([""; 0])?;
-    Ok(AccessArgs::from_arg_matches(&variables)?.read_for(lb_names())?)
+    Ok(AccessOptions::from_arg_matches(&variables)?.to_args().read_for(lb_names())?)
 }
 
 fn lb_names() -> &'static [String] {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
-use client::lbs::LbNames;
+use client_tools::lbs::LbNames;
 use config::values::{DEFAULT_DIR, resolve_data_dir};
 
 use crate::data_dir::DataDir;

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use base::os::dns::Remote;
-use client::output;
+use client_tools::output;
 use cluster::control::Waiting;
 use serde_json::json;
 use server::config::{StartupStep, founder};

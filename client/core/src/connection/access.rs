@@ -53,52 +53,17 @@ const CERTIFICATE_ALERTS: [AlertDescription; 9] = [
 /// A connection with or without TLS.
 pub type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 
-/// Command-line options for logging in and for TLS.
+/// The files and the name that a client needs for logging in and for TLS.
 #[derive(Clone, Default, Debug)]
-#[cfg_attr(feature = "cli", derive(clap::Args))]
 pub struct AccessArgs {
-    /// Log in as the first user listed in FILE, which has lines of the form `name:password`
-    #[cfg_attr(
-        feature = "cli",
-        arg(long, global = true, env = "STORE_LOGIN", hide_env_values = true, value_name = "FILE")
-    )]
+    /// A file with lines of the form `name:password`. The client logs in as its first user.
     pub login: Option<PathBuf>,
-    /// Use TLS, and trust the certificate authorities in FILE (PEM)
-    #[cfg_attr(
-        feature = "cli",
-        arg(
-            long,
-            global = true,
-            env = "STORE_TLS_CA",
-            hide_env_values = true,
-            value_name = "FILE"
-        )
-    )]
+    /// A PEM file with the certificate authorities to trust. Setting it enables TLS.
     pub tls_ca: Option<PathBuf>,
-    /// Name to expect in the servers' certificates. Needed if a certificate contains neither the
-    /// host name that you specified nor the server's IP address
-    #[cfg_attr(
-        feature = "cli",
-        arg(
-            long,
-            global = true,
-            env = "STORE_TLS_NAME",
-            hide_env_values = true,
-            value_name = "NAME"
-        )
-    )]
+    /// The name to expect in the servers' certificates. It is needed if a certificate contains
+    /// neither the host name that you specified nor the server's IP address.
     pub tls_name: Option<String>,
-    /// Present the client certificate and private key in FILE (PEM)
-    #[cfg_attr(
-        feature = "cli",
-        arg(
-            long,
-            global = true,
-            env = "STORE_TLS_IDENTITY",
-            hide_env_values = true,
-            value_name = "FILE"
-        )
-    )]
+    /// A PEM file with the client's certificate and private key.
     pub tls_identity: Option<PathBuf>,
 }
 
@@ -258,7 +223,8 @@ impl Access {
 
     /// Returns whether a server may still reject this client's certificate after the handshake. In
     /// TLS 1.3, the rejection arrives in place of the first reply.
-    pub(crate) fn may_be_rejected_after_handshake(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_be_rejected_after_handshake(&self) -> bool {
         self.authorities.is_some()
     }
 
@@ -300,7 +266,8 @@ impl Access {
     }
 
     /// Creates a TLS connection that has no socket, for callers that do their own I/O.
-    pub(crate) fn tls(&self, address: SocketAddr) -> io::Result<Option<ClientConnection>> {
+    #[doc(hidden)]
+    pub fn tls(&self, address: SocketAddr) -> io::Result<Option<ClientConnection>> {
         let Some((connector, name)) = &self.tls else { return Ok(None) };
         let config = connector.config().clone();
         let connection = ClientConnection::new(config, expected_server_name(address, name));

@@ -48,7 +48,7 @@ const CHECK_AFTER_IDLE: Duration = Duration::from_millis(20);
 
 /// A harmless request that tests whether a port grants access. Every port supports it, but a
 /// password-protected port rejects it before login.
-pub(crate) const ACCESS_PROBE: &[u8] = b"version\r\n";
+pub const ACCESS_PROBE: &[u8] = b"version\r\n";
 
 /// A harmless request that a port also rejects if the client has less than all permissions.
 const PERMISSIONS_PROBE: &[u8] = b"stats permissions\r\n";

@@ -29,7 +29,8 @@ pub(crate) const EMPTY_TRANSACTION: &[u8] = b"txn 4\r\n\x02\0\0\0\r\n";
 
 /// One line of a reply, without its line ending.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Line<'a> {
+#[expect(missing_docs, reason = "the names are those of memcached's protocol")]
+pub enum Line<'a> {
     Stored,
     NotStored,
     Exists,
@@ -84,7 +85,9 @@ pub enum Status {
 }
 
 impl<'a> Line<'a> {
-    pub(crate) fn parse(line: &'a [u8]) -> Line<'a> {
+    /// Parses a line. An invalid line is [`Line::Garbage`].
+    #[inline]
+    pub fn parse(line: &'a [u8]) -> Line<'a> {
         let (word, rest) = split_word(line);
         match (word, rest.is_empty()) {
             (b"STORED", true) => Line::Stored,

@@ -23,7 +23,7 @@ pub(crate) const ADVICE: &str = "check that a node is running with this path as 
 ///
 /// The descriptor is wrapped in a `TcpStream`, so that the same code handles both kinds of socket.
 /// This works because that code only reads, writes and polls the descriptor.
-pub(crate) fn connect(path: &Path) -> io::Result<TcpStream> {
+pub fn connect(path: &Path) -> io::Result<TcpStream> {
     match mio::net::UnixStream::connect(path) {
         Ok(stream) => Ok(OwnedFd::from(stream).into()),
         Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),

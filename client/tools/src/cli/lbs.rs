@@ -21,8 +21,8 @@ pub const VARIABLE: &str = "STORE_LB";
 
 /// Resolves `HOST:PORT`, or `HOST` with `default_port`, to socket addresses.
 ///
-/// Only the host and port of a `redis://` URL are used. [`read_for`](crate::AccessArgs::read_for)
-/// handles its login and TLS.
+/// Only the host and port of a `redis://` URL are used. `AccessArgs::read_for` handles its
+/// login and TLS.
 ///
 /// # Errors
 /// Fails if the name is malformed or does not resolve.

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use client_core::progress::bar;
+use client_bench::progress::bar;
 use indicatif::ProgressBar;
 
 /// A progress bar that is drawn on standard error if that is a terminal.

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use client::values::duration;
+use client_tools::values::duration;
 use host::operator::ClusterArgs;
 use model::shards::{ShardId, Slots};
 

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use base::input::Address;
-use client::lbs;
+use client_tools::lbs;
 use host::data_dir::DataDir;
 use host::operator::shards::{self, Deployment, Goal, Target};
 use host::operator::{Cluster, ClusterArgs, query};

@@ -25,7 +25,7 @@ pub(super) fn check(
         let name = node.name.clone();
         findings.push(Finding::failed(&name, last_exit::format_lines(&[(node, note)]).trim_end()));
     }
-    let names_lb = args.lbs.typed().is_some() || client::lbs::of_environment() != Ok(None);
+    let names_lb = args.lbs.typed().is_some() || client_tools::lbs::of_environment() != Ok(None);
     if nodes.is_empty() && !names_lb {
         let advice = "`store up` starts one here, and --lb names one elsewhere";
         findings.push(Finding::hint(ABOUT, "no cluster is known here", advice));

@@ -1,7 +1,7 @@
 //! Runs a one-time copy or its check, from any kind of source into one or more destinations.
 
-use client::transfer::Progress;
-use client::transfer::redis::{Copier, CopyError, CopyOptions, Origin};
+use client_tools::transfer::Progress;
+use client_tools::transfer::redis::{Copier, CopyError, CopyOptions, Origin};
 use host::output::{CommandResult, Failure, say};
 
 use super::destination::Destination;

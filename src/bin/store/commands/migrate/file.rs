@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
 
 use base::os::files::{Disk, FileSystem as _};
-use client::transfer::redis::{Origin, RdbFile};
+use client_tools::transfer::redis::{Origin, RdbFile};
 use host::operator::query::block_on;
 use host::output::{CommandResult, Failure};
 use model::rdb::Format;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use client::Access;
-use client::transfer::Progress;
-use client::transfer::redis::{self, Comparison, CopyError, Event, Follower, Lag, Url};
+use client_tools::transfer::Progress;
+use client_tools::transfer::redis::{self, Comparison, CopyError, Event, Follower, Lag, Url};
 use host::output::{CommandResult, complain, say};
 use host::process::state;
 use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR2};

@@ -19,9 +19,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::input::text_file::Lines;
-use client::transfer::redis::Origin;
-use client::transfer::{self, Progress, Which, Written};
 use client::{Access, AccessArgs, Error, Options, is_about_access};
+use client_tools::transfer::redis::Origin;
+use client_tools::transfer::{self, Progress, Which, Written};
 use host::operator::query::block_on;
 use host::output::{CommandResult, Failure, complain};
 

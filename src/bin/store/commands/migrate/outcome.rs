@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use client::is_about_access;
 use client::transaction::TransactionError;
-use client::transfer::redis::{CopyError, Forecast, Report, SourceError, Url};
+use client_tools::transfer::redis::{CopyError, Forecast, Report, SourceError, Url};
 use host::output::{CommandResult, Failure, say};
 
 use super::{exit_result, show_refused};

@@ -5,8 +5,8 @@
 //! without changing anything.
 
 use client::Access;
-use client::transfer::Progress;
-use client::transfer::redis::{Copier, ExtraKeys, Follower, Origin, Source, Url};
+use client_tools::transfer::Progress;
+use client_tools::transfer::redis::{Copier, ExtraKeys, Follower, Origin, Source, Url};
 use host::operator::query::block_on;
 use host::output::{CommandResult, Failure};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::Access;
-use client::migration::Migration;
+use client_tools::migration::Migration;
 use host::operator::query::block_on;
 use host::operator::{Cluster, access};
 use host::output::{CommandResult, Failure, complain, say};

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use client::transfer::redis::{Queue, SourceError};
 use client::{Cluster, Error, Options};
+use client_tools::transfer::redis::{Queue, SourceError};
 use cluster::status::Status;
 use host::data_dir::DataDir;
 use host::operator::{access, query};

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use base::input::{text_file, user_fields};
-use client::lbs;
+use client_tools::lbs;
 use frontend::AccessFiles;
 use host::data_dir::DataDir;
 use host::operator::{access, query};
