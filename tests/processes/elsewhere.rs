@@ -59,7 +59,6 @@ fn missing_directory_is_an_error_and_is_not_created() {
         ("verify nowhere", 2, "does not exist"),
         ("recover nowhere", 2, "is not a directory"),
         ("restore nowhere", 2, "nowhere"),
-        ("rebalance nowhere", 2, "nowhere"),
         ("run 1 nowhere log keys", 2, "nowhere"),
         // These make theirs, where one can be.
         ("up --dir file/nowhere", 2, "cannot create the directory"),

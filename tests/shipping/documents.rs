@@ -48,8 +48,6 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("redis_exporter ", "resp/tools.rs"),
     ("store redis-server --dir shard-", "tests/clients/run_shards runs it"),
     ("store shards form ", "processes/shards"),
-    ("store rebalance ", "scaling/mod.rs"),
-    ("client --lb store-lb.store-a ", "scaling/twemproxy.rs"),
     ("store redis-server --backup-to ", "scheduled_backups.rs"),
     ("store restore --from ", "scheduled_backups.rs"),
     ("store verify s3:", "scheduled_backups.rs"),

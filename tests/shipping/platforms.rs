@@ -40,27 +40,6 @@ fn kubernetes_accepts_the_manifests() {
     let applied = kubectl(&format!("apply --validate=strict -f {manifests}")).expect(0);
     assert_eq!(applied.err, "", "no warnings");
     applied.says("statefulset.apps/store created");
-
-    let namespaces = ["store-a", "store-b", "store-c"];
-    for namespace in namespaces {
-        kubectl(&format!("create namespace {namespace}")).expect(0);
-    }
-    let overlay = ours("packaging/kubernetes-sharded");
-    let applied = kubectl(&format!("apply --validate=strict -k {overlay}")).expect(0);
-    assert_eq!(applied.err, "", "no warnings");
-    let volume = "get deployment store-proxy -o jsonpath={..configMap.name}";
-    let config = kubectl(&format!("get configmap {} -o yaml", kubectl(volume).expect(0).out));
-    for namespace in namespaces {
-        assert!(config.out.contains(&format!("store-lb.{namespace}:5002:1")), "{config:#?}");
-        kubectl(&format!("-n {namespace} get service/store-lb statefulset/store")).expect(0);
-    }
-
-    let envoy = ours("packaging/envoy");
-    let applied = kubectl(&format!("-n store-a apply --validate=strict -k {envoy}")).expect(0);
-    assert_eq!(applied.err, "", "no warnings");
-    let volume = "-n store-a get deployment store-envoy -o jsonpath={..configMap.name}";
-    let name = kubectl(volume).expect(0).out;
-    kubectl(&format!("-n store-a get configmap {name} -o yaml")).expect(0).says("MAGLEV");
 }
 
 #[test]

@@ -71,7 +71,7 @@ impl Recorder {
             let actions = rest.split_once(']').unwrap().0.split(", ");
             all.extend(actions.map(|action| format!("store {command} {action}")));
         }
-        let client = client::command_line();
+        let client = client_tools::command_line();
         all.extend(client.get_subcommands().map(|it| format!("client {}", it.get_name())));
         all
     }
@@ -166,9 +166,7 @@ fn unsupported_commands_refuse(run: &Recorder) {
         let finished = run.client(line);
         assert!(finished.code != 0 && finished.err.contains("is a shard"), "{finished:?}");
     }
-    let [ip, first] = [run.deployment.0.lb.ip().to_string(), run.deployment.0.lb.to_string()];
-    run.write("proxy.yml", &format!("pool:\n  redis: true\n  servers:\n    - {first}:1\n"));
-    run.store("rebalance proxy.yml").expect(1).complains("is a shard");
+    let ip = run.deployment.0.lb.ip();
     let line = format!("redis-server --bind {ip}");
     run.store(&line).expect(2).complains("runs several shards");
     run.store("recover store-data/shard-3/srv-1").expect(1);

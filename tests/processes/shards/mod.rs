@@ -6,6 +6,7 @@ mod backups;
 mod clients;
 mod commands;
 mod links;
+mod merging;
 mod moves;
 mod users;
 

@@ -74,7 +74,7 @@ const CASES: &[(State, &str, i32)] = &[
 ];
 
 /// The commands that take no data directory.
-const WITHOUT_DIRECTORY: [&str; 3] = ["completions", "man", "rebalance"];
+const WITHOUT_DIRECTORY: [&str; 2] = ["completions", "man"];
 
 /// The command that [`root_runs_a_fixed_server_as_its_owner`] covers.
 const FIXED_SERVER: &str = "run";

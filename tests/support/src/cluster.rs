@@ -9,7 +9,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::memcached::Connection;
-use super::places::{Places, beside_another, several, undisturbed};
+use super::places::{Places, beside_another, undisturbed};
 use super::ports::free_port;
 use super::process::{
     Finished, Process, client_program, command, is_stopped, run, signal, store_program,
@@ -40,15 +40,6 @@ impl TestCluster {
     /// No process yet.
     pub fn empty(expect: usize) -> TestCluster {
         TestCluster::empty_at(beside_another(), expect)
-    }
-
-    /// Several clusters without a process yet.
-    pub fn several_empty<const N: usize>(expect: usize) -> [TestCluster; N] {
-        let mut clusters = vec![TestCluster::empty_at(several(N), expect)];
-        while clusters.len() < N {
-            clusters.push(TestCluster::empty_at(Places::shared(), expect));
-        }
-        clusters.try_into().unwrap()
     }
 
     fn empty_at(places: Places, expect: usize) -> TestCluster {

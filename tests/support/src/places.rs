@@ -75,13 +75,6 @@ pub struct Places {
     count: usize,
 }
 
-impl Places {
-    /// For a cluster that shares the places of another one.
-    pub fn shared() -> Places {
-        Places { pool: &POOL, holder: thread::current().id(), count: 0 }
-    }
-}
-
 impl Drop for Places {
     fn drop(&mut self) {
         let mut queue = self.pool.queue();

@@ -12,16 +12,16 @@
 //! or later.
 //!
 //! These two functions handle only *plain* items, meaning strings in database 0 whose keys a meta
-//! command can carry. `dump`, `load`, [`redis`] and [`rebalance`] also handle all other items,
-//! using transactions. They share one pipeline, which splits a large item into parts:
+//! command can carry. `dump`, `load` and [`redis`] also handle all other items, using transactions.
+//! They share one pipeline, which splits a large item into parts:
 //!
 //! 1. The source is read piece by piece: a cluster by `pages`, a Redis server by `redis::pages`,
 //!    and an RDB file by `redis::snapshot`.
 //! 2. `whole` assembles each item and computes its digest. It buffers the parts of a large item in
 //!    a *spool*, a queue that overflows to a temporary file.
 //! 3. Checks and comparisons use the digest and size instead of the contents. `dump` prints the
-//!    item with [`lines`]. `load`, `migrate` and `rebalance` store it, building a large item under
-//!    a temporary key first.
+//!    item with [`lines`]. `load` and `migrate` store it, building a large item under a temporary
+//!    key first.
 //!
 //! A transfer is not a snapshot: each item is copied as it was when it was read. Items that clients
 //! have invalidated are treated as absent.
@@ -39,7 +39,6 @@ mod pages;
 mod parts;
 mod progress;
 mod read;
-pub mod rebalance;
 mod record;
 pub mod redis;
 mod rule;

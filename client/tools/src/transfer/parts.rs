@@ -194,7 +194,7 @@ pub(super) fn is_staging(key: &[u8]) -> bool {
 }
 
 /// An item that is being built under a temporary key.
-pub(super) struct Staging {
+struct Staging {
     db: u8,
     key: Vec<u8>,
     /// The suffix of the temporary key. A staged hash also gets an extra field with this name, so
@@ -205,7 +205,7 @@ pub(super) struct Staging {
 }
 
 impl Staging {
-    pub(super) fn new(item: &ExtendedItem) -> Self {
+    fn new(item: &ExtendedItem) -> Self {
         let suffix_bytes = STAGING_MARKER.len() + DIGITS;
         let kept = &item.key[..item.key.len().min(MAX_PREFIX_BYTES - suffix_bytes)];
         let mut key = [kept, STAGING_MARKER.as_bytes(), &[b'0'; DIGITS]].concat();
@@ -226,11 +226,7 @@ impl Staging {
     }
 
     /// Adds the next part. If the store refuses it, the staged parts are deleted.
-    pub(super) async fn add(
-        &mut self,
-        store: &Cluster,
-        part: &ExtendedItem,
-    ) -> Result<(), TransactionError> {
+    async fn add(&mut self, store: &Cluster, part: &ExtendedItem) -> Result<(), TransactionError> {
         let key = &self.key;
         let operations = match &part.contents {
             contents if !self.has_begun => {
@@ -260,7 +256,7 @@ impl Staging {
 
     /// Adds the last part and, if `conditions` are met, gives the item its final key and expiry
     /// time. `then` runs in the same transaction.
-    pub(super) async fn finish(
+    async fn finish(
         &mut self,
         store: &Cluster,
         last: &ExtendedItem,
@@ -290,7 +286,7 @@ impl Staging {
     }
 
     /// Deletes the staged parts.
-    pub(super) async fn discard(&self, store: &Cluster) -> Result<(), TransactionError> {
+    async fn discard(&self, store: &Cluster) -> Result<(), TransactionError> {
         let delete = Transaction::in_database(self.db).then([Op::delete(&self.key)]);
         match store.transact(&delete).await {
             Err(TransactionError::Store(error)) if !error.is_refusal() => Err(error.into()),

@@ -145,12 +145,12 @@ impl ExtendedItem {
     }
 
     pub(super) fn expiry(&self) -> Expiry {
-        expiry_at(self.expires_ms)
+        let at = |ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
+        self.expires_ms.and_then(at).map_or(Expiry::Never, Expiry::At)
     }
 
     /// Returns the operations that store the item in the selected database. A string, or a hash
-    /// whose fields do not expire, takes a single `item.put`, which also works in a cluster with
-    /// data format 3.
+    /// whose fields do not expire, takes a single `item.put`.
     pub(super) fn put(&self) -> Vec<Op> {
         let key = &self.key;
         let expiry = self.expiry();
@@ -173,12 +173,6 @@ impl ExtendedItem {
             }
         }
     }
-}
-
-/// Converts an optional time in Unix milliseconds to an `Expiry`.
-pub(super) fn expiry_at(unix_ms: Option<u64>) -> Expiry {
-    let at = |ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
-    unix_ms.and_then(at).map_or(Expiry::Never, Expiry::At)
 }
 
 /// Atomically stores items that belong to one database, and returns whether they were stored. If

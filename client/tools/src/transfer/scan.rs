@@ -154,7 +154,7 @@ impl Scanner<'_> {
 /// Returns how many items to read in the next request. The last request was allowed `before` items,
 /// and it read `keys` items with a total size of `bytes`. The result aims at a reply of
 /// `REPLY_BYTES`, but is at most twice `before`.
-pub(super) fn next_batch_size(before: usize, keys: usize, bytes: usize) -> usize {
+fn next_batch_size(before: usize, keys: usize, bytes: usize) -> usize {
     (keys * REPLY_BYTES / bytes.max(1)).clamp(1, MAX_TRANSACTION_KEYS.min(2 * before))
 }
 

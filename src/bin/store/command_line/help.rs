@@ -21,10 +21,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "reset-time",
         ],
     ),
-    (
-        "Copy and recover data",
-        &["backup", "restore", "recover", "clear-rivals", "migrate", "rebalance"],
-    ),
+    ("Copy and recover data", &["backup", "restore", "recover", "clear-rivals", "migrate"]),
     ("Read files", &["log", "keystore", "verify"]),
 ];
 

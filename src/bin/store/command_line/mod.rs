@@ -115,8 +115,6 @@ pub(crate) enum Command {
     Restore(RestoreArgs),
     /// Copy the keys of a running memcached or Redis into the cluster
     Migrate(MigrateArgs),
-    /// Move each key to the cluster where a sharding proxy looks for it
-    Rebalance(RebalanceArgs),
     /// Continue with one surviving server after a permanent loss of the majority
     Recover(RecoverArgs),
     /// Clear the warning about rival clusters that yielded after a recovery
@@ -208,7 +206,7 @@ impl Program {
     pub(crate) fn command_line(self) -> clap::Command {
         match self {
             Program::Store => help::with_help_pages(Cli::command()),
-            Program::Client => client::command_line(),
+            Program::Client => client_tools::command_line(),
         }
     }
 }

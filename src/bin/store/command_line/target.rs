@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use base::os::files::parent_dir;
 use base::os::local_hosts::{self, LocalHost};
-use client::lbs::{self, LbNames};
+use client_tools::lbs::{self, LbNames};
 use config::options::{ANNOUNCE, DIR};
 use config::values::{DEFAULT_DIR, has_nodes};
 use host::data_dir::DataDir;
@@ -125,7 +125,6 @@ impl Invocation {
             | Command::Keystore(_)
             | Command::Verify(_)
             | Command::Migrate(_)
-            | Command::Rebalance(_)
             | Command::Completions(_)
             | Command::Man(_)
             | Command::PreStop(_)
