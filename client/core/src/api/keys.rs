@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::cluster::{Cluster, Outcome, unexpected_reply};
 use super::meta;
-use crate::connection::protocol::{ListedPage, Page, check_key};
+use crate::connection::protocol::{ListedPage, Page, UNKNOWN_COMMAND, check_key};
 use crate::connection::{Answer, Expect};
 use crate::error::Error;
 use crate::routing::session::Call;
@@ -27,11 +27,10 @@ const ALL_KEYS: &str = "*";
 /// server sends two empty pages per second while it sorts its keys.
 const MAX_EMPTY_PAGES: usize = 3600;
 
-/// Returns whether an error from [`Cluster::prompt_page`] means that the server does not support
-/// the command or one of its flags.
+/// Returns whether an error from [`Cluster::prompt_page`] means that the server does not know the
+/// command, as is the case with memcached.
 pub fn is_unknown(error: &Error) -> bool {
-    let is_unknown = |text: &str| text == "invalid flag" || text.contains("this command: ERROR");
-    matches!(error, Error::ClientError(text) if is_unknown(text))
+    matches!(error, Error::ClientError(text) if text.starts_with(UNKNOWN_COMMAND))
 }
 
 impl Cluster {
@@ -48,8 +47,7 @@ impl Cluster {
         self.list_up_to(PAGE_KEYS, prefix.as_ref(), next).await
     }
 
-    /// Like [`Cluster::list`], but with a page size of `keys`. An older server scans all items for
-    /// each page, so it is asked for pages of the maximum size instead.
+    /// Like [`Cluster::list`], but with a page size of `keys`.
     #[doc(hidden)]
     pub async fn list_up_to(
         &self,
@@ -60,12 +58,7 @@ impl Cluster {
         if !prefix.is_empty() {
             check_key(prefix)?;
         }
-        let page = match self.prompt_page(keys, prefix, "", next).await {
-            Err(error) if is_unknown(&error) => {
-                self.request_page(PAGE_KEYS, prefix, "", next).await?
-            }
-            page => page?,
-        };
+        let page = self.prompt_page(keys, prefix, "", next).await?;
         Ok(Page { keys: page.items.into_iter().map(|item| item.key).collect(), next: page.next })
     }
 
@@ -192,16 +185,6 @@ mod tests {
             assert_eq!(cluster.list("u", None).await.unwrap().keys, [b"u1"]);
             assert!(matches!(cluster.list("v", None).await, Err(Error::ListingBroken { .. })));
         });
-    }
-
-    #[test]
-    fn list_retries_without_flag_unknown_to_older_server() {
-        let store = Fake::start(|line, _| match line {
-            "ml dQ== b N10000 CdSAy" => reply("KY dTM= b\r\nEN\r\n"),
-            _ => reply("CLIENT_ERROR invalid flag\r\n"),
-        });
-        let page = runtime().block_on(cluster(&store).list("u", Some(b"CdSAy"))).unwrap();
-        assert_eq!(page, Page { keys: vec![b"u3".to_vec()], next: None });
     }
 
     #[test]

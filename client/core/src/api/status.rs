@@ -156,16 +156,7 @@ impl Peer {
 
     /// Returns a message explaining that this peer is not the `wanted` kind of node.
     fn wrong_kind_message(&self, wanted: &str) -> String {
-        match self {
-            // Nodes of release b67f1a9 report this version and provide no status that this client
-            // can read.
-            Peer::Memcached(version) if version == "1.1.0" => {
-                "it runs release b67f1a9, and upgrading from that release requires stopping \
-                 all nodes: run `store down`, then `store up`"
-                    .to_owned()
-            }
-            _ => format!("it is {self}, not {wanted}"),
-        }
+        format!("it is {self}, not {wanted}")
     }
 }
 
@@ -207,8 +198,6 @@ mod tests {
         let found = ask(memcached.address, WITHIN, &Access::default()).await.unwrap();
         let why = found.load_balancer().unwrap_err();
         assert_eq!(why, "it is a memcached 1.6.31, not a load balancer");
-        let first = Peer::Memcached("1.1.0".to_owned()).server().unwrap_err();
-        assert!(first.contains("stopping all nodes"), "{first}");
         let silent = Fake::start(|_, _| Act::Silence);
         assert_eq!(
             ask(silent.address, WITHIN, &Access::default()).await.unwrap_err(),

@@ -1,9 +1,8 @@
 //! Lists the keys of any store, returning each key once.
 //!
 //! A cluster is listed page by page with `ml`. Each page is a separate request that any server can
-//! handle, so a failover only causes a pause. memcached lacks that command, and older servers of
-//! this store lack its `x` and `e` flags. Those servers send all their keys at once instead; see
-//! `receive_metadump`.
+//! handle, so a failover only causes a pause. memcached lacks that command, and sends all its keys
+//! at once instead; see `receive_metadump`.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -34,9 +33,6 @@ pub(super) struct Listing<'a> {
     prefix: &'a [u8],
     /// The keys that have been received but not yet returned.
     received: Received,
-    /// The last key of the pages received so far. After a failover, the new server may be too old
-    /// to support pages. It then sends all keys, and only the keys after this one are used.
-    last: Vec<u8>,
 }
 
 enum Received {
@@ -48,7 +44,7 @@ enum Received {
 impl<'a> Listing<'a> {
     /// Lists the keys that begin with `prefix`, which may be any bytes.
     pub(super) fn new(cluster: &'a Cluster, prefix: &'a [u8]) -> Self {
-        Listing { cluster, prefix, received: Received::Nothing, last: Vec::new() }
+        Listing { cluster, prefix, received: Received::Nothing }
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Listed>, Error> {
@@ -68,7 +64,7 @@ impl<'a> Listing<'a> {
         }
     }
 
-    /// Requests the next page, or all remaining keys at once if the server does not support pages.
+    /// Requests the next page, or all keys at once if the server is a memcached.
     async fn receive(&mut self, cursor: Option<&[u8]>) -> Result<Received, Error> {
         // A request cannot carry a longer prefix, so `next` filters by the full prefix.
         let asked = &self.prefix[..self.prefix.len().min(ENCODED_KEY_BYTES)];
@@ -78,17 +74,14 @@ impl<'a> Listing<'a> {
             // server that responds.
             match self.cluster.prompt_page(SHORT_PAGE_KEYS, asked, "s x", cursor).await {
                 Ok(page) => {
-                    if let Some(last) = page.items.last() {
-                        self.last.clone_from(&last.key);
-                    }
                     return Ok(Received::Page { items: page.items.into_iter(), next: page.next });
                 }
-                Err(error) if is_unknown(&error) => attempts += 1,
+                Err(error) if cursor.is_none() && is_unknown(&error) => attempts += 1,
                 Err(error) => return Err(error),
             }
 
             // The server does not support pages, so fall back to memcached's listing.
-            let is_wanted = |key: &[u8]| key.starts_with(self.prefix) && *key > *self.last;
+            let is_wanted = |key: &[u8]| key.starts_with(self.prefix);
             match receive_metadump(self.cluster, is_wanted).await? {
                 Ok(all) => return Ok(Received::All(all)),
                 Err(cause) if attempts == ATTEMPTS => return Err(Error::ListingBroken { cause }),

@@ -168,7 +168,7 @@ async fn interrupted_listing_restarts_without_duplicates() {
 }
 
 #[tokio::test]
-async fn listing_continues_after_failover_to_older_server() {
+async fn listing_continues_after_a_failover() {
     clock::start();
     let mut answers = [
         reply("EN C\r\n"),
@@ -176,8 +176,7 @@ async fn listing_continues_after_failover_to_older_server() {
         Act::Close,
         reply(NO_LEADER),
         reply("KY Yg== b s1 x-1\r\nEN CYg==\r\n"),
-        reply("CLIENT_ERROR invalid flag\r\n"),
-        reply(dumped(&["a", "b", "c"]) + "END\r\n"),
+        reply("KY Yw== b s1 x-1\r\nEN\r\n"),
     ]
     .into_iter();
     let store = listing_by(move |_| answers.next().unwrap());

@@ -129,9 +129,6 @@ impl Transaction {
         &self,
         answer: Result<Answer, Error>,
     ) -> Result<Done, TransactionError> {
-        if let Some(why) = answer.as_ref().err().and_then(|it| it.missing_database(self.db)) {
-            return Err(TransactionError::Invalid(why));
-        }
         match answer
             .map_err(|error| TransactionError::from_request_error(error, self.body.bytes()))?
         {

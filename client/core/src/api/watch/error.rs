@@ -56,11 +56,8 @@ pub enum WatchError {
 }
 
 impl WatchError {
-    /// Converts the error of a request in database `db` that produced no reply.
-    pub(super) fn from_request_error(error: Error, db: u8) -> Self {
-        if let Some(why) = error.missing_database(db) {
-            return Self::Refused(why);
-        }
+    /// Converts the error of a request that produced no reply.
+    pub(super) fn from_request_error(error: Error) -> Self {
         match &error {
             Error::ClientError(text) if text.starts_with(UNKNOWN_COMMAND) => Self::Unsupported,
             Error::ServerError(text)

@@ -110,8 +110,8 @@ fn is_one_of(recorded: &str, names: &[String]) -> bool {
     !recorded.is_empty() && names.iter().any(|name| shortened(name) == recorded)
 }
 
-/// The notes of the databases that are being copied. The journal is empty if the cluster's data
-/// format is older than 5, or if the user is restricted to a prefix.
+/// The notes of the databases that are being copied. The journal is empty if the user is
+/// restricted to a prefix.
 #[derive(Default, Debug)]
 pub(super) struct Journal {
     pub(super) notes: BTreeMap<u8, Note>,

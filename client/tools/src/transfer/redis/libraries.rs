@@ -44,7 +44,7 @@ impl Libraries {
         Ok(read.unwrap_or_else(unread))
     }
 
-    /// Reads the cluster's libraries. A cluster that runs an earlier release has none.
+    /// Reads the cluster's libraries. There are none for a user who may not read them.
     pub(super) async fn of_cluster(cluster: &Cluster) -> Result<Self, CopyError> {
         match function_command(cluster, &[b"dump"]).await? {
             Ok(Reply::Bytes(payload)) => Libraries::of_payload(&payload).map_err(CopyError::Unfit),

@@ -60,7 +60,7 @@ impl Deployment {
         let mut members = Vec::new();
         for cluster in clusters {
             let layout = match read_layout(cluster).await {
-                // An earlier release lacks the command, and a restricted user may not run it.
+                // A restricted user may not run the command.
                 read if clusters.len() == 1 => if_supported(read)?.flatten(),
                 Err(TransactionError::Failed(why)) => {
                     let needs = "shards need a user with all permissions for this";
@@ -89,8 +89,8 @@ impl Deployment {
         self.members.iter().map(|(cluster, shard)| (cluster, shard.as_ref()))
     }
 
-    /// Checks that the user may release the expiry times of all keys, which earlier releases and
-    /// users with a prefix may not. On shards, reading the layout has already shown this.
+    /// Checks that the user may release the expiry times of all keys, which a user with a prefix
+    /// may not. On shards, reading the layout has already shown this.
     pub(super) async fn check_permissions(&self) -> Result<(), TransactionError> {
         if let [(cluster, None)] = &self.members[..] {
             // This branch never runs, but the cluster checks its commands.

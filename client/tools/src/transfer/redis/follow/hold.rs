@@ -35,8 +35,8 @@ pub(super) struct Hold {
     cluster: Cluster,
     databases: RangeInclusive<u8>,
     id: i64,
-    /// Whether this holder has set the mark. This stays false if the cluster uses data format 4,
-    /// which does not support marks.
+    /// Whether this holder has set the mark. This stays false if the user is not permitted to
+    /// set it.
     is_marked: AtomicBool,
 }
 
