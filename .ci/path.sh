@@ -3,4 +3,4 @@
 #
 #   source .ci/path.sh
 PATH=$PWD/target/lints/bin:$PWD/target/tools/bin:$PWD/target/prometheus/usr/bin:$PATH
-PATH=$PWD/target/redis:$PWD/target/nutcracker/usr/sbin:$PATH
+PATH=$PWD/target/redis:$PATH

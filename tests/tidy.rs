@@ -346,7 +346,7 @@ fn the_chart_has_the_version_of_the_workspace() {
 #[test]
 fn images_have_the_version_of_the_workspace() {
     let is_stale = |word: &&str| {
-        let tag = word.split_once("store:").or(word.split_once("store-proxy:"));
+        let tag = word.split_once("store:");
         tag.is_some_and(|(_, tag)| {
             tag.split('.').map(|it| it.parse::<u32>().is_ok()).eq([true; 3])
                 && tag != env!("CARGO_PKG_VERSION")

@@ -27,7 +27,6 @@ mod released_data;
 mod released_lines;
 mod restores;
 mod rolling_upgrade;
-mod scaling;
 mod scheduled_backups;
 mod service;
 mod several_hosts;

@@ -18,16 +18,15 @@ pub(super) const PUBLIC: [&str; 4] =
     ["client/src/", "client/core/src/", "embed/src/", "server/src/embedding/"];
 
 /// The interface of release b67f1a9, which gets nothing new.
-pub(super) const EARLIER: [&str; 3] =
-    ["client/src/v0.rs", "server/src/embedding/v0.rs", "client/core/src/bench/v0.rs"];
+pub(super) const EARLIER: [&str; 2] = ["server/src/embedding/v0.rs", "client/bench/src/v0.rs"];
 
-/// Types that are `pub` only for `store-client`, which does not export them.
-const INTERNAL: [&str; 4] = ["Answer", "Listed", "ListedPage", "Status"];
+/// Types that are `pub` only for the tools. `store-client` does not export them.
+const INTERNAL: [&str; 5] = ["Answer", "Line", "Listed", "ListedPage", "Status"];
 
 /// The types that were released without `#[non_exhaustive]`. The programs in `tests/released/` fail
 /// to compile if one of them changes its shape. This list never grows.
-const CLOSED: &str = "AccessArgs Console Entry Error Item Latency LockOptions MetaCount MetaDelete \
-    MetaGet MetaSet Operation Options Outcome Page Peer Plan Refused Results Tried Value Which Written \
+const CLOSED: &str = "AccessArgs Error Item LockOptions MetaCount MetaDelete MetaGet MetaSet \
+    Options Outcome Page Peer Tried Value \
     Failure ProposeError ReadError ReplicaConfig StartError State Status";
 
 /// The public enums, and structs without a private field, that lack `#[non_exhaustive]`.

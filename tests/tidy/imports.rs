@@ -61,8 +61,8 @@ pub(super) const ORDER: &[(&str, &[&str])] = &[
     ("server/src/", &["embedding", "runtime", "config"]),
     ("lb/src/", &["runtime", "stats", "balancer", "routing", "cluster", "config"]),
     ("web/src/", &["port", "systemd", "dashboard", "admin", "metrics", "health", "node", "auth"]),
-    ("client/src/", &["v0", "cli", "migration", "transfer"]),
-    ("client/core/src/", &["bench", "progress", "api", "routing", "connection", "error"]),
+    ("client/tools/src/", &["cli", "migration", "transfer"]),
+    ("client/core/src/", &["api", "routing", "connection", "error"]),
     ("src/bin/store/", &["commands", "command_line"]),
     (
         "host/src/",
@@ -128,8 +128,9 @@ const HOMES: [(&str, &str); 2] = [
 
 /// Folders whose files import each other in no circle. A file that takes a name from its `mod.rs`
 /// imports that file.
-const WITHOUT_CIRCLES: [&str; 9] = [
-    "client/src/",
+const WITHOUT_CIRCLES: [&str; 10] = [
+    "client/tools/src/",
+    "client/bench/src/",
     "client/core/src/",
     "common/model/src/commands/",
     "common/base/src/auth/",

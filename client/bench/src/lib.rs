@@ -27,6 +27,7 @@
 mod load;
 mod message;
 mod options;
+pub mod progress;
 mod redis;
 mod report;
 mod scanner;
@@ -41,9 +42,9 @@ mod workload;
 
 use std::time::{Duration, Instant};
 
-use crate::error::Error;
-use crate::progress::bar;
+use client_core::error::Error;
 use load::Load;
+use progress::bar;
 use targets::local_error;
 use workload::{Keys, Workload};
 

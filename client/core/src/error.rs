@@ -4,7 +4,6 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use cluster::status::NodeKind;
-use model::operation::FIRST_HIGH_DB;
 use model::response::Refusal;
 use protocol::memcached::{PORT_CLOSED, TLS_REQUIRED, UNAUTHENTICATED, parse_refusal};
 
@@ -131,15 +130,6 @@ impl Error {
     pub fn is_from_shard(&self) -> bool {
         matches!(self, Error::ServerError(text) if parse_refusal(text.as_bytes()) == Some(Refusal::Sharded))
     }
-
-    /// Returns a clearer message if a node of an earlier release rejected a request as malformed
-    /// because it does not support database `db`.
-    pub(crate) fn missing_database(&self, db: u8) -> Option<String> {
-        let is_malformed =
-            matches!(self, Error::ClientError(text) if text.contains("bad command line format"));
-        (is_malformed && db >= FIRST_HIGH_DB)
-            .then(|| format!("this cluster has no database {db}: upgrade it, or use 0 to 15"))
-    }
 }
 
 /// An address that the client tried, with the result.
@@ -248,7 +238,7 @@ pub(crate) const ADVICE_MAJORITY: &str =
     "more than half of the voters must be running; `store status` shows which ones are";
 
 /// The advice given when servers that were specified directly do not reply.
-pub(crate) const ADVICE_SERVER: &str = "check that more than half of the servers are running, and that --server specifies a \
+pub const ADVICE_SERVER: &str = "check that more than half of the servers are running, and that --server specifies a \
          client address";
 
 /// Summarizes why the client could not use the store. A denial from one port is more informative

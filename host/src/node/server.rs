@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 
 use base::os::dns::Remote;
-use client::lbs;
+use client_tools::lbs;
 use config::options::*;
 use config::values::LB_SERVER_PORT;
 use config::{Config, NodeKind, Record};

@@ -29,8 +29,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use base::os::dns::Remote;
-use client::lbs;
 use client::race;
+use client_tools::lbs;
 use cluster::control::Report;
 use cluster::status::{State, Status};
 use query::LbLink;

@@ -12,7 +12,7 @@ mod commands;
 use std::process::ExitCode;
 
 use clap::CommandFactory;
-use client::values::double_dashes;
+use client_tools::values::double_dashes;
 use command_line::{Cli, Invocation};
 use commands::legacy_args;
 use config::sources;
@@ -77,7 +77,7 @@ fn run(mut invocation: Invocation) -> CommandResult {
     }
     invocation.default_to_local_host()?;
     let dir = invocation.explicit_dir().unwrap_or_else(|| DEFAULT_DIR.into());
-    operator::access::init(dir, client::lbs::typed_names(&invocation.lbs()));
+    operator::access::init(dir, client_tools::lbs::typed_names(&invocation.lbs()));
     invocation.select_shard()?;
     output::suggestions::init(
         Cli::command,
@@ -92,7 +92,7 @@ fn run(mut invocation: Invocation) -> CommandResult {
 
     // Let a closed pipe, as with `| head`, end a command that changes nothing.
     if invocation.command.is_safe_to_kill() {
-        client::output::end_with_reader();
+        client_tools::output::end_with_reader();
     }
     let other_hosts_hint = invocation.other_hosts_hint();
     commands::dispatch(invocation).map_err(|mut failure| {

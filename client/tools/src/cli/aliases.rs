@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 use base::input::command_line::CommandLine;
 use clap::{CommandFactory, Parser};
-use client_core::bench::v0::time;
+use client_bench::v0::time;
 
 use super::args::Arguments;
 use super::shell::line::split_word;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use base::input::{self, RedisUrl};
 use clap::{Args, Parser, Subcommand};
+use client_bench::{Plan, RedisPlan, Shape};
 use client_core::api::cluster::Cluster;
-use client_core::bench::{Plan, RedisPlan, Shape};
-use client_core::connection::access::AccessArgs;
 use client_core::routing::router::Options;
 use model::commands::{Access, Spec};
 use model::shards::ShardId;
 
+use super::access::AccessOptions;
 use super::exit::Stop;
 use super::lbs::{self, LbNames};
 use super::lock::{LockArgs, RunLockedArgs, SuperviseArgs};
@@ -80,7 +80,7 @@ pub(crate) struct Target {
     #[command(flatten)]
     lbs: LbNames,
     #[command(flatten)]
-    pub(crate) access: AccessArgs,
+    pub(crate) access: AccessOptions,
     /// Connect directly to these servers instead of asking a load balancer
     #[arg(
         long,
@@ -134,11 +134,12 @@ impl Target {
 
     /// Builds the options for the client library.
     pub(super) fn options(&self) -> Result<Options, Stop> {
+        let args = self.access.to_args();
         let access = match self.unix_socket {
             Some(_) => {
-                self.access.read().map(|access| access.with_host_names(self.addresses_as_entered()))
+                args.read().map(|access| access.with_host_names(self.addresses_as_entered()))
             }
-            None => self.access.read_for(&self.addresses_as_entered()),
+            None => args.read_for(&self.addresses_as_entered()),
         };
         let access = access.map_err(|error| Stop::Usage(error.to_string()))?;
         let access = match self.unix_socket.as_ref().filter(|_| self.shard_hosts.is_none()) {

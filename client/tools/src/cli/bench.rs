@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use client_bench::{Ends, Plan, RedisPlan, RedisWorkload, Shape, Targets};
 use client_core::api::status;
-use client_core::bench::{self, Ends, Plan, RedisPlan, RedisWorkload, Shape, Targets};
 use client_core::routing::hedge;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -46,7 +46,7 @@ pub(super) fn run(
         true => listen_for_interrupts()?,
         false => Arc::default(),
     };
-    let report = bench::run_shaped(plan, redis, shape, targets, &ends)?;
+    let report = client_bench::run_shaped(plan, redis, shape, targets, &ends)?;
     match json {
         true => writeln!(console.stdout, "{}", report.to_json())?,
         false => write!(console.stdout, "{report}")?,

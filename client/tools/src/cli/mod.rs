@@ -1,6 +1,7 @@
 //! The `client` command, from argument parsing to the exit code. It can also run inside another
 //! process, such as a test.
 
+mod access;
 mod aliases;
 mod args;
 mod bench;
@@ -41,6 +42,7 @@ use exit::{SUCCESS, Stop, USAGE, exit_code, print_clap_error};
 use shell::redis::with_suggestion;
 use values::double_dashes;
 
+pub use access::AccessOptions;
 pub use console::Console;
 
 /// Returns the clap definition of `client`, for generating shell completions and manual pages.

@@ -109,16 +109,8 @@ impl ItemReader<'_> {
         keys: &[Vec<u8>],
         bytes: usize,
     ) -> Result<Vec<Option<Page>>, TransactionError> {
-        let results = match self.run(keys.iter().map(|key| get(key, bytes)).collect()).await {
-            // Earlier releases do not accept a size limit, but also have no values large enough to
-            // need one.
-            Err(TransactionError::Failed(why)) if why.contains("wrong number of arguments") => {
-                self.run(keys.iter().map(|key| Op::command([b"item.get", &key[..]])).collect())
-                    .await
-            }
-            results => results,
-        };
-        keys.iter().zip(results?).map(|(key, output)| Page::of(self.db, key, output)).collect()
+        let results = self.run(keys.iter().map(|key| get(key, bytes)).collect()).await?;
+        keys.iter().zip(results).map(|(key, output)| Page::of(self.db, key, output)).collect()
     }
 
     /// Reads the items under `keys`. Large items are returned as `Unfinished`.
@@ -126,8 +118,6 @@ impl ItemReader<'_> {
         self,
         keys: &[Vec<u8>],
     ) -> Result<Vec<FoundItem>, TransactionError> {
-        // A cluster with data format 3 does not support `item.page`. It returns the complete
-        // contents of every item in this first reply, so no page is requested from it.
         let mut found = self.heads(keys, SMALL_BYTES).await?;
 
         // Request the first page of each collection whose contents were not included.
@@ -233,23 +223,6 @@ impl ItemReader<'_> {
 
     async fn run(self, operations: Vec<Op>) -> Result<Vec<Output>, TransactionError> {
         Ok(self.store.transact(&Transaction::in_database(self.db).then(operations)).await?.results)
-    }
-}
-
-/// Returns an operation whose result includes the [token](token_in) of a collection or a very large
-/// string.
-pub(super) fn token_request(item: &ExtendedItem) -> Op {
-    match item.contents {
-        Contents::String(_) => get(&item.key, 0),
-        Contents::Collection(..) => Page::request(&item.key, 0, None),
-    }
-}
-
-/// Extracts the cas token from the result of [`token_request`] or of storing a value.
-pub(super) fn token_in(output: Output) -> Option<u64> {
-    match output {
-        Output::Stored { token } => Some(token),
-        other => Some(Page::of(0, b"", other).ok()??.token),
     }
 }
 

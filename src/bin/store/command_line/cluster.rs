@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use clap::builder::TypedValueParser;
 use clap::{Arg, Args, Command, ValueEnum, ValueHint};
-use client::AccessArgs;
-use client::lbs::{self};
-use client::transfer::redis;
+use client_tools::lbs::{self};
+use client_tools::transfer::redis;
 use config::values;
 
 use super::ClusterArgs;
@@ -182,7 +181,7 @@ pub(crate) struct MigrateArgs {
     #[arg(long, conflicts_with_all = ["keep", "shard"])]
     pub(crate) follow: bool,
     /// Maximum time to spend comparing values before the switch [default: compare all]
-    #[arg(long, value_name = "TIME", requires = "follow", value_parser = client::values::duration)]
+    #[arg(long, value_name = "TIME", requires = "follow", value_parser = client_tools::values::duration)]
     pub(crate) compare_for: Option<Duration>,
     /// With an AOF or --follow: declare a command that the source has renamed with rename-command;
     /// may be repeated
@@ -374,46 +373,4 @@ pub(crate) enum UserAction {
     Set,
     Passwd,
     Remove,
-}
-
-// The command for several clusters behind a sharding proxy.
-
-/// Arguments of `store rebalance`.
-#[derive(Args, Debug)]
-#[command(after_help = "Example:\n  \
-    store rebalance nutcracker.yml --dry-run\n  \
-    store rebalance nutcracker.yml\n\n\
-    This finds each key that is not in the cluster where the proxy looks for it, copies it there,\n\
-    and then deletes the original. Stop the proxies first, and start them with FILE afterwards.\n\
-    After an interruption, run it again. Run only one at a time.")]
-pub(crate) struct RebalanceArgs {
-    /// Envoy or twemproxy configuration that describes the new set of clusters
-    pub(crate) file: PathBuf,
-    /// Use only this Envoy ring or twemproxy pool [default: all of them, which must then agree on
-    /// which cluster owns each key]
-    #[arg(long, value_name = "NAME")]
-    pub(crate) pool: Option<String>,
-    /// Also move all keys out of this cluster, which is no longer listed in FILE; may be repeated
-    #[arg(long, value_name = "HOST[:PORT]")]
-    pub(crate) drain: Vec<String>,
-    /// Which value to keep if a misplaced key also exists, with a different value, in the cluster
-    /// that owns it [default: keep both, and fail]
-    #[arg(long, value_name = "WHICH")]
-    pub(crate) prefer: Option<Preferred>,
-    /// Count the keys that would be moved, without changing anything
-    #[arg(long)]
-    pub(crate) dry_run: bool,
-    /// Print the result as JSON
-    #[arg(long)]
-    pub(crate) json: bool,
-    /// The login and TLS options, shared by all clusters.
-    #[command(flatten)]
-    pub(crate) access: AccessArgs,
-}
-
-/// The values of `--prefer`.
-#[derive(ValueEnum, Clone, Copy, Debug)]
-pub(crate) enum Preferred {
-    Owner,
-    Misplaced,
 }

@@ -193,7 +193,7 @@ impl RunArgs {
 #[command(args(StartCommand::Start.flags()))]
 pub(crate) struct StartOrRestartArgs {
     /// Maximum time to wait for a server to catch up
-    #[arg(long, default_value = "60s", value_parser = client::values::duration, value_name = "TIME")]
+    #[arg(long, default_value = "60s", value_parser = client_tools::values::duration, value_name = "TIME")]
     pub(crate) wait: Duration,
 }
 
@@ -252,10 +252,10 @@ pub(crate) struct StopArgs {
 #[derive(Args, Debug)]
 pub(crate) struct PreStopArgs {
     /// Minimum time to wait, so that the pod can be removed from its services
-    #[arg(long, default_value = "0s", value_parser = client::values::duration, value_name = "TIME")]
+    #[arg(long, default_value = "0s", value_parser = client_tools::values::duration, value_name = "TIME")]
     pub(crate) delay: Duration,
     /// Exit with status 1 if the cluster still needs the pod after this time
-    #[arg(long, default_value = "24h", value_parser = client::values::duration, value_name = "TIME")]
+    #[arg(long, default_value = "24h", value_parser = client_tools::values::duration, value_name = "TIME")]
     pub(crate) wait: Duration,
     /// TCP port where the hooks of all pods contact each other
     #[arg(long, default_value_t = 7081)]

@@ -93,7 +93,7 @@ fn rewrite_duration(text: &str) -> Option<String> {
         _ => return None,
     };
     let ms = digits.parse::<u64>().ok()?.checked_mul(unit_ms)?;
-    client::values::duration(text).is_err().then(|| format!("{}ms", ms.min(MAX_DURATION_MS)))
+    client_tools::values::duration(text).is_err().then(|| format!("{}ms", ms.min(MAX_DURATION_MS)))
 }
 
 /// Returns whether `dir` is a server's directory and not also a data directory.

@@ -14,7 +14,6 @@ mod log_and_keystore;
 mod manual;
 mod migrate;
 mod pre_stop;
-mod rebalance;
 mod recover;
 mod redis_server;
 mod removelb;
@@ -71,7 +70,6 @@ pub(crate) fn dispatch(invocation: Invocation) -> CommandResult {
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => restore::run(&args),
         Command::Migrate(args) => migrate::run(&args),
-        Command::Rebalance(args) => rebalance::run(&args),
         Command::Recover(args) => recover::run(&args),
         Command::Completions(args) => manual::completions(&args),
         Command::Man(args) => manual::pages(&args),

@@ -292,7 +292,7 @@ impl Source {
         let transaction = transaction.map_err(|reply| WatchError::from_reply(&reply))?;
         let call = Call::read(encode_transaction(transaction.body()), Expect::Transaction);
         let answer = self.cluster.run(call.with_extra_wait(wait)).await;
-        match answer.map_err(|error| WatchError::from_request_error(error, self.db))? {
+        match answer.map_err(WatchError::from_request_error)? {
             Answer::Transaction(reply) => {
                 read(&reply).ok_or_else(|| WatchError::from_reply(&reply))
             }

@@ -95,7 +95,7 @@ impl Row<'_> {
             format!("`STORE_{}`", self.argument.get_id().as_str().to_uppercase().replace('-', "_"));
         match (self.argument.get_env(), self.argument.get_long()) {
             (Some(variable), _) => format!("`{}`", variable.display()),
-            (_, Some("lb")) => format!("`{}`", client::lbs::VARIABLE),
+            (_, Some("lb")) => format!("`{}`", client_tools::lbs::VARIABLE),
             (_, Some("dir")) if !starts_nodes => variable,
             (_, Some("config")) if starts_nodes => variable,
             (_, Some(key)) if starts_nodes && options::find(key).is_some() => {
@@ -216,8 +216,8 @@ fn sections(program: &Command) -> String {
 
 #[test]
 fn options_reference_is_up_to_date() {
-    let page =
-        [INTRODUCTION, &sections(&Cli::command()), &sections(&client::command_line())].concat();
+    let page = [INTRODUCTION, &sections(&Cli::command()), &sections(&client_tools::command_line())]
+        .concat();
     assert_written("options.md", &page);
 }
 
