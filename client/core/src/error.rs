@@ -153,32 +153,6 @@ pub struct Tried {
     pub said: String,
 }
 
-/// The name of [`NodeKind`] in release b67f1a9.
-#[deprecated(note = "use `NodeKind`")]
-pub type Role = NodeKind;
-
-/// A compatibility shim that lets programs written for release b67f1a9 read `tried.role`. Adding a
-/// real field would break programs that name all fields of [`Tried`].
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct WithRole {
-    /// The same as [`Tried::kind`].
-    #[deprecated(note = "use `kind`")]
-    pub role: NodeKind,
-}
-
-impl std::ops::Deref for Tried {
-    type Target = WithRole;
-
-    #[expect(deprecated, reason = "this provides it")]
-    fn deref(&self) -> &WithRole {
-        match self.kind {
-            NodeKind::Server => &WithRole { role: NodeKind::Server },
-            NodeKind::LoadBalancer => &WithRole { role: NodeKind::LoadBalancer },
-        }
-    }
-}
-
 impl Tried {
     /// The placeholder address for a Unix socket.
     pub(crate) const UNIX_SOCKET: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);

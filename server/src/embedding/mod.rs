@@ -11,15 +11,12 @@ mod config;
 mod error;
 mod network;
 mod replica;
-#[deprecated(note = "use the crate `store-embed`: docs/reference/compatibility.md maps the names")]
-pub mod v0;
 
 use raft::Index;
 
 pub use config::{ReplicaConfig, State, Status};
 pub use error::{Failure, ProposeError, ReadError, StartError};
 pub use network::Network;
-pub(crate) use replica::Hooks;
 pub use replica::Replica;
 
 /// The maximum size of a command in bytes. A larger command would not fit into a message between

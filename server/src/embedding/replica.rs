@@ -45,15 +45,6 @@ pub struct Replica<M: StateMachine> {
     ended: watch::Receiver<Option<Result<(), Failure>>>,
 }
 
-/// Extension points that the deprecated `v0` API needs in addition to a [`ReplicaConfig`].
-pub(crate) struct Hooks {
-    /// Changes the settings of the server.
-    pub(crate) tune: Box<dyn FnOnce(&mut ServerConfig) + Send>,
-    /// Called on the replica's thread with the status and the applied index of each report. The
-    /// last call passes [`State::Stopped`] and 0, after the directory has been released.
-    pub(crate) observe: Arc<dyn Fn(Status, Index) + Send + Sync>,
-}
-
 /// The reason why a request got no reply.
 enum NoReply {
     Stopped,
@@ -87,19 +78,8 @@ impl<M: StateMachine> Replica<M> {
     /// case.
     #[expect(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn start(id: NodeId, config: ReplicaConfig, machine: M) -> Result<Self, StartError> {
-        let hooks = Hooks { tune: Box::new(|_| ()), observe: Arc::new(|_, _| ()) };
-        Self::start_with(id, &config, machine, hooks)
-    }
-
-    pub(crate) fn start_with(
-        id: NodeId,
-        config: &ReplicaConfig,
-        machine: M,
-        Hooks { tune, observe }: Hooks,
-    ) -> Result<Self, StartError> {
         let reservation = config.network.reserve_id(id)?;
-        let mut settings = config.server_config(id);
-        tune(&mut settings);
+        let settings = config.server_config(id);
         let deadline = config.deadline.min(MAX_TIMEOUT);
         let machine = Arc::new(Mutex::new(machine));
         let replies = Arc::new(Replies::new());
@@ -129,7 +109,7 @@ impl<M: StateMachine> Replica<M> {
                 }
             };
             let _ = started.send(Ok(server.service()));
-            runtime.spawn(publish_status(server.reports(), announce.clone(), Arc::clone(&observe)));
+            runtime.spawn(publish_status(server.reports(), announce.clone()));
             let ending = runtime.block_on(runtime.spawn(server.run(stopping)));
             let outcome = ending.map_or(Err(Failure::Panicked), Failure::of);
             if let Err(failure) = &outcome {
@@ -141,8 +121,6 @@ impl<M: StateMachine> Replica<M> {
             announce.send_modify(|status| {
                 (status.state, status.leader) = (State::Stopped, None);
             });
-            let last = *announce.borrow();
-            observe(last, 0);
             end.send_replace(Some(outcome));
         };
         let thread = std::thread::Builder::new().name(format!("replica-{id}"));
@@ -177,16 +155,7 @@ impl<M: StateMachine> Replica<M> {
     /// # Errors
     /// The [`ProposeError`] indicates whether the command may have been executed.
     pub async fn propose(&self, command: impl Into<Bytes>) -> Result<M::Reply, ProposeError> {
-        self.send(command.into(), false).await
-    }
-
-    /// Proposes a command. If `must_not_forward` is set, the command is never forwarded to another
-    /// replica.
-    pub(crate) async fn send(
-        &self,
-        command: Bytes,
-        must_not_forward: bool,
-    ) -> Result<M::Reply, ProposeError> {
+        let command = command.into();
         if command.len() > MAX_COMMAND_BYTES {
             return Err(ProposeError::TooLarge(command.len()));
         }
@@ -196,7 +165,7 @@ impl<M: StateMachine> Replica<M> {
         let bytes = value.len();
         let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
         let set = Request::Write { operation, confirm: AckFormat::Outcome };
-        let answer = self.submit(vec![set], bytes, must_not_forward, FinishedBatch::write_result);
+        let answer = self.submit(vec![set], bytes, FinishedBatch::write_result);
         let outcome = async {
             match answer.await? {
                 Ok(()) => (&mut pending.reply).await.ok().map(Ok),
@@ -244,7 +213,7 @@ impl<M: StateMachine> Replica<M> {
     ) -> Result<R, ReadError> {
         let machine = Arc::clone(&self.machine);
         Ok(self
-            .with_timeout(self.submit(requests, 0, false, move |_| query(&locked(&machine))))
+            .with_timeout(self.submit(requests, 0, move |_| query(&locked(&machine))))
             .await?)
     }
 
@@ -254,7 +223,6 @@ impl<M: StateMachine> Replica<M> {
         &self,
         requests: Vec<Request>,
         bytes: usize,
-        must_not_forward: bool,
         take: impl FnOnce(FinishedBatch) -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> {
         let (sender, answer) = oneshot::channel();
@@ -264,7 +232,6 @@ impl<M: StateMachine> Replica<M> {
             }
         })));
         let mut batch = Batch::new(requests, BytesMut::new(), bytes, Arc::new(caller));
-        batch.must_not_forward = must_not_forward;
         batch.waits_for_disk = false;
         self.server.call(batch.with_time_limit(self.deadline));
         async { answer.await.ok() }
@@ -339,14 +306,9 @@ fn start(config: ServerConfig, embedding: Embedding) -> Result<(Runtime, Embedde
 async fn publish_status(
     mut reports: watch::Receiver<Report>,
     status: watch::Sender<Status>,
-    observe: Arc<dyn Fn(Status, Index) + Send + Sync>,
 ) {
     loop {
-        let (now, applied) = {
-            let report = reports.borrow_and_update();
-            (Status::of(&report), report.applied_index)
-        };
-        observe(now, applied);
+        let now = Status::of(&reports.borrow_and_update());
         status.send_if_modified(|known| std::mem::replace(known, now) != now);
         if reports.changed().await.is_err() {
             return;

@@ -35,8 +35,6 @@ mod socket;
 mod targets;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
-pub mod v0;
 mod workload;
 
 use std::time::{Duration, Instant};
@@ -52,9 +50,6 @@ pub use options::{Operation, Plan, RedisPlan, RedisWorkload};
 pub use report::{Latency, Results, Tally};
 pub use shape::{Sampler, Shape, ValueKind};
 pub use targets::Targets;
-
-#[expect(deprecated, reason = "programs for release b67f1a9 use them")]
-pub use v0::{BenchArgs, Limit, Progress, Report};
 
 /// The maximum pipeline depth for prefilling and deleting keys.
 const PREFILL_PIPELINE: usize = 64;
