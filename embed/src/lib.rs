@@ -92,14 +92,60 @@
 //!
 //! A replica is a complete store server ([`server::Embedded`]) without client ports. The replica
 //! submits each command to its server as a `set`, and the server passes the value of each `set` to
-//! the state machine in log order ([`server::Program`]). The code is in [`server::embedding`].
+//! the state machine in log order ([`server::Program`]).
+
+mod config;
+mod error;
+mod network;
+mod replica;
 
 pub use base::auth::cluster_key::ClusterKey;
 pub use raft::{Index, NodeId, Term};
-pub use server::embedding::{
-    Failure, MAX_COMMAND_BYTES, Network, ProposeError, ReadError, Replica, ReplicaConfig,
-    RestoreError, StartError, State, StateMachine, Status,
-};
+
+pub use crate::config::{ReplicaConfig, State, Status};
+pub use crate::error::{Failure, ProposeError, ReadError, StartError};
+pub use crate::network::Network;
+pub use crate::replica::Replica;
+
+/// The maximum size of a command in bytes. A larger command would not fit into a message between
+/// replicas.
+pub const MAX_COMMAND_BYTES: usize = model::limits::MAX_FRAME_BYTES - 64 * 1024;
+
+/// The application state that a cluster of replicas keeps in sync.
+pub trait StateMachine: Send + 'static {
+    /// The result of applying a command.
+    type Reply: Send + 'static;
+
+    /// Applies the command of the log entry at `index`.
+    ///
+    /// This is called once for each command, in order. Indexes increase, but may have gaps. The
+    /// implementation must be deterministic, so that all replicas reach the same state. It must
+    /// handle an invalid command by returning a reply, not by panicking.
+    fn apply(&mut self, index: Index, command: &[u8]) -> Self::Reply;
+
+    /// Serializes the whole state.
+    ///
+    /// This is called about every [`ReplicaConfig::snapshot_entries`] entries. It runs on the
+    /// replica's thread, so the replica is unresponsive until it returns.
+    fn snapshot(&self) -> Vec<u8>;
+
+    /// Replaces the whole state with the contents of a snapshot.
+    ///
+    /// # Errors
+    /// Fails if the bytes are not a valid snapshot. The replica then stops.
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError>;
+}
+
+/// The reason why a state machine could not restore a snapshot.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct RestoreError(String);
+
+impl<T: Into<String>> From<T> for RestoreError {
+    fn from(why: T) -> Self {
+        RestoreError(why.into())
+    }
+}
 
 /// Runs the example in the manual as a doctest.
 #[cfg(doctest)]

@@ -5,13 +5,11 @@
 //! | --- | --- |
 //! | [`config`] | the options of a server |
 //! | `runtime` | the I/O layer: sockets, timers, threads, files |
-//! | [`embedding`] | replicas of other programs' state machines, for the `store-embed` crate |
 
 pub mod config;
-pub mod embedding;
 mod runtime;
 
 pub use config::ProgressFn;
-pub use replica::control::{DiskSpace, NeedsRestart};
+pub use replica::control::{DiskSpace, ExitReason, NeedsRestart};
 pub use runtime::{Embedded, Embedding, NO_CLIENTS, Removed, may_heal, run, run_in_memory};
 pub use state::keystore::Program;

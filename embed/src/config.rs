@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use cluster::control::{Report, Role};
 use raft::{NodeId, Term};
+use server::config::ServerConfig;
 
-use super::Network;
-use crate::config::ServerConfig;
+use crate::Network;
 
 /// The bounds of [`ReplicaConfig::election_timeout`].
 const MIN_TIMEOUT: Duration = Duration::from_millis(10);
-pub(super) const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Settings of one replica.
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ impl ReplicaConfig {
     }
 
     /// Builds the settings of the underlying server that replicates the state machine.
-    pub(super) fn server_config(&self, id: NodeId) -> ServerConfig {
+    pub(crate) fn server_config(&self, id: NodeId) -> ServerConfig {
         // The upper bound keeps deadlines computed from the current time far from overflowing.
         let shortest = self.election_timeout.clamp(MIN_TIMEOUT, MAX_TIMEOUT);
         ServerConfig {
@@ -91,7 +91,7 @@ pub struct Status {
 }
 
 impl Status {
-    pub(super) fn of(report: &Report) -> Self {
+    pub(crate) fn of(report: &Report) -> Self {
         let state = match report.role {
             Role::Fresh | Role::Learner | Role::Follower => State::Follower,
             Role::Candidate => State::Candidate,

@@ -5,15 +5,15 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use base::auth::cluster_key::ClusterKey;
 use base::os::sync::locked;
 use cluster::control::{MemberInfo, MemberRecord};
 use cluster::ids::{ClusterId, FolderId, ServerId};
 use raft::NodeId;
-use transport::ClusterKey;
+use server::config::FixedCluster;
+use server::{Embedding, NO_CLIENTS, Program};
 
-use super::error::StartError;
-use crate::config::FixedCluster;
-use crate::{Embedding, NO_CLIENTS, Program};
+use crate::error::StartError;
 
 /// The members of a cluster and their addresses. Clones refer to the same network.
 ///
@@ -101,7 +101,7 @@ impl Network {
     }
 
     /// Builds the cluster configuration for the server of member `id`.
-    pub(super) fn cluster(&self, id: NodeId) -> FixedCluster {
+    pub(crate) fn cluster(&self, id: NodeId) -> FixedCluster {
         let members = self.0.members.iter().map(|(id, peer)| MemberRecord {
             id: ServerId(id.0),
             voter: true,
@@ -128,7 +128,7 @@ impl Network {
     }
 
     /// Builds the key, socket and state machine for the server of member `id`.
-    pub(super) fn embedding(
+    pub(crate) fn embedding(
         &self,
         id: NodeId,
         program: Box<dyn Program>,
@@ -148,7 +148,7 @@ impl Network {
     }
 
     /// Reserves `id` for a replica, so that it cannot be started twice in this process.
-    pub(super) fn reserve_id(&self, id: NodeId) -> Result<IdReservation, StartError> {
+    pub(crate) fn reserve_id(&self, id: NodeId) -> Result<IdReservation, StartError> {
         if !self.0.members.contains_key(&id) {
             return Err(StartError::NotAMember(id));
         }
@@ -160,7 +160,7 @@ impl Network {
 }
 
 /// A reservation of a member id, which is released on drop.
-pub(super) struct IdReservation {
+pub(crate) struct IdReservation {
     network: Network,
     id: NodeId,
 }

@@ -15,15 +15,15 @@ use frontend::{Batch, BatchOrigin, FinishedBatch, Service};
 use model::operation::{Operation, Store, StoreVerb};
 use model::request::{AckFormat, Request};
 use raft::{Index, NodeId};
+use server::config::ServerConfig;
+use server::{Embedded, Embedding};
 use tokio::runtime::Runtime;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::config::{MAX_TIMEOUT, ReplicaConfig, State, Status};
-use super::error::{Failure, ProposeError, ReadError, StartError};
-use super::{MAX_COMMAND_BYTES, StateMachine};
-use crate::config::ServerConfig;
-use crate::{Embedded, Embedding};
+use crate::config::{MAX_TIMEOUT, ReplicaConfig, State, Status};
+use crate::error::{Failure, ProposeError, ReadError, StartError};
+use crate::{MAX_COMMAND_BYTES, StateMachine};
 
 /// The extra time to wait after a request's deadline, so that the server can report whether the
 /// command may have been executed.
@@ -212,9 +212,7 @@ impl<M: StateMachine> Replica<M> {
         query: impl FnOnce(&M) -> R + Send + 'static,
     ) -> Result<R, ReadError> {
         let machine = Arc::clone(&self.machine);
-        Ok(self
-            .with_timeout(self.submit(requests, 0, move |_| query(&locked(&machine))))
-            .await?)
+        Ok(self.with_timeout(self.submit(requests, 0, move |_| query(&locked(&machine)))).await?)
     }
 
     /// Submits a batch of requests to the server. `take` processes the reply on the replica's
@@ -303,10 +301,7 @@ fn start(config: ServerConfig, embedding: Embedding) -> Result<(Runtime, Embedde
 }
 
 /// Publishes changes of the role, term or leader until the server stops.
-async fn publish_status(
-    mut reports: watch::Receiver<Report>,
-    status: watch::Sender<Status>,
-) {
+async fn publish_status(mut reports: watch::Receiver<Report>, status: watch::Sender<Status>) {
     loop {
         let now = Status::of(&reports.borrow_and_update());
         status.send_if_modified(|known| std::mem::replace(known, now) != now);
@@ -317,15 +312,15 @@ async fn publish_status(
 }
 
 /// Adapts a `StateMachine` to the server's `Program` trait.
-pub(super) struct Program<M: StateMachine> {
+pub(crate) struct Program<M: StateMachine> {
     /// The state machine. It is only locked on the replica's thread, so the lock is never
     /// contended.
-    pub(super) machine: Arc<Mutex<M>>,
-    pub(super) replies: Arc<Replies<M::Reply>>,
-    pub(super) snapshot_entries: u64,
+    pub(crate) machine: Arc<Mutex<M>>,
+    pub(crate) replies: Arc<Replies<M::Reply>>,
+    pub(crate) snapshot_entries: u64,
 }
 
-impl<M: StateMachine> crate::Program for Program<M> {
+impl<M: StateMachine> server::Program for Program<M> {
     fn apply(&mut self, index: Index, mut command: &[u8]) {
         let caller = self.replies.take(&mut command);
         let reply = locked(&self.machine).apply(index, command);
@@ -353,7 +348,7 @@ impl<M: StateMachine> crate::Program for Program<M> {
 /// Each command is prefixed with 16 bytes: a random id chosen when the replica starts, and a
 /// sequence number. The proposing replica uses this prefix to recognize its own commands when it
 /// applies them.
-pub(super) struct Replies<R> {
+pub(crate) struct Replies<R> {
     origin: u64,
     waiting: Mutex<Waiting<R>>,
 }
@@ -364,20 +359,20 @@ struct Waiting<R> {
 }
 
 /// A reply that a caller is waiting for. Dropping this unregisters the caller.
-pub(super) struct PendingReply<R> {
+pub(crate) struct PendingReply<R> {
     replies: Arc<Replies<R>>,
     number: u64,
-    pub(super) reply: oneshot::Receiver<R>,
+    pub(crate) reply: oneshot::Receiver<R>,
 }
 
 impl<R> Replies<R> {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let waiting = Waiting { last_number: 0, callers: BTreeMap::new() };
         Replies { origin: rand::random(), waiting: Mutex::new(waiting) }
     }
 
     /// Registers a caller. Returns `command` with its prefix, and the receiver for its reply.
-    pub(super) fn register(self: &Arc<Self>, command: &[u8]) -> (Bytes, PendingReply<R>) {
+    pub(crate) fn register(self: &Arc<Self>, command: &[u8]) -> (Bytes, PendingReply<R>) {
         let (caller, reply) = oneshot::channel();
         let mut waiting = locked(&self.waiting);
         waiting.last_number += 1;
@@ -393,7 +388,7 @@ impl<R> Replies<R> {
 
     /// Strips the prefix from `command`, and returns the sender for its reply if the caller is
     /// waiting at this replica.
-    pub(super) fn take(&self, command: &mut &[u8]) -> Option<oneshot::Sender<R>> {
+    pub(crate) fn take(&self, command: &mut &[u8]) -> Option<oneshot::Sender<R>> {
         let origin = command.try_get_u64_le().ok()?;
         let number = command.try_get_u64_le().ok()?;
         if origin == self.origin { locked(&self.waiting).callers.remove(&number) } else { None }

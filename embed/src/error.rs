@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use raft::NodeId;
-use replica::control::ExitReason;
+use server::ExitReason;
 
 /// The reason why a replica cannot be started.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +42,7 @@ pub enum StartError {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
     /// The command was not executed, because it is longer than
-    /// [`MAX_COMMAND_BYTES`](super::MAX_COMMAND_BYTES).
+    /// [`MAX_COMMAND_BYTES`](crate::MAX_COMMAND_BYTES).
     #[error("not executed, because the command has {0} bytes: split it")]
     TooLarge(
         /// The length of the command in bytes.
@@ -93,7 +93,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    pub(super) fn of(ending: ExitReason) -> Result<(), Self> {
+    pub(crate) fn of(ending: ExitReason) -> Result<(), Self> {
         match ending {
             ExitReason::Stopped | ExitReason::Rejoins(_) => Ok(()),
             ExitReason::Restart(reason) => Err(Failure::Disk(reason.to_string())),
