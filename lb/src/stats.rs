@@ -93,21 +93,6 @@ pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: D
     }
 }
 
-/// The load balancer fields that also appear in plain `stats`, matching release b67f1a9.
-const GENERAL_FIELDS: [&str; 11] = [
-    "name",
-    "pid",
-    "uptime_secs",
-    "version",
-    "cluster",
-    "leader",
-    "leader_seen",
-    "relay",
-    "expect",
-    "bootstrapped",
-    "config_version",
-];
-
 /// Returns the fields that describe the load balancer itself.
 fn own_fields(status: &Status) -> Value {
     let mut fields = json!(status.lb);
@@ -115,15 +100,6 @@ fn own_fields(status: &Status) -> Value {
     fields["leader"] = json!(status.leader);
     fields["bootstrapped"] = json!(status.cluster.is_some());
     fields
-}
-
-/// Adds the `lb.*` values of plain `stats`.
-pub fn general(status: &Status, out: &mut Statistics) {
-    let mut fields = own_fields(status);
-    if let Some(fields) = fields.as_object_mut() {
-        fields.retain(|name, _| GENERAL_FIELDS.contains(&name.as_str()));
-    }
-    put_fields(out, "lb", &fields);
 }
 
 /// Returns the reply to `stats connections`, which has the client connection and routing counters.

@@ -66,9 +66,6 @@ pub(crate) struct Arguments {
     /// Database to use, from 0 to 255 [default: 0]
     #[arg(long, global = true, value_name = "N")]
     pub(crate) db: Option<u8>,
-    /// The file from the old syntax `bench --json FILE`. See `aliases.rs`.
-    #[arg(skip)]
-    pub(crate) json_file: Option<PathBuf>,
     #[command(subcommand)]
     pub(crate) command: Command,
 }

@@ -2,7 +2,6 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::path::Path;
 use std::process::exit;
 use std::sync::Arc;
 use std::task::Poll;
@@ -21,15 +20,13 @@ use super::exit::{SUCCESS, Stop, UNREACHABLE, refusal, signal_exit_code};
 /// How long to wait for a load balancer to report whether it belongs to a shard.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs the benchmark and prints the report. If `json_file` is set, the report is also written
-/// there as JSON.
+/// Runs the benchmark and prints the report.
 pub(super) fn run(
     plan: &Plan,
     redis: &RedisPlan,
     shape: &Shape,
     target: &Target,
     json: bool,
-    json_file: Option<&Path>,
     console: &mut Console<'_>,
 ) -> Result<u8, Stop> {
     if shape.has_ttls() && !matches!(redis.workload, RedisWorkload::String | RedisWorkload::Multi) {
@@ -50,10 +47,6 @@ pub(super) fn run(
     match json {
         true => writeln!(console.stdout, "{}", report.to_json())?,
         false => write!(console.stdout, "{report}")?,
-    }
-    if let Some(file) = json_file {
-        let failed = |error| Stop::Usage(format!("cannot write {}: {error}", file.display()));
-        std::fs::write(file, report.to_json() + "\n").map_err(failed)?;
     }
     Ok(match ends.get() {
         Some(code) => *code,

@@ -1,7 +1,6 @@
 //! The `client` command, from argument parsing to the exit code. It can also run inside another
 //! process, such as a test.
 
-mod aliases;
 mod args;
 mod bench;
 pub mod closed_pipe;
@@ -30,7 +29,7 @@ use std::io::{self, IsTerminal};
 
 use base::input::redact_urls;
 use base::os::terminal::Output;
-use clap::CommandFactory;
+use clap::{CommandFactory, Parser};
 use tokio::runtime::Runtime;
 
 use args::{Arguments, Command};
@@ -56,7 +55,7 @@ pub fn command_line() -> clap::Command {
 pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<'_>) -> u8 {
     let words = double_dashes(&args::SINGLE_DASH_NAMES, arguments);
     let mut arguments =
-        match aliases::parse(&redis_line::insert_redis_prefix(&words).unwrap_or(words)) {
+        match Arguments::try_parse_from(redis_line::insert_redis_prefix(&words).unwrap_or(words)) {
             Ok(arguments) => arguments,
             Err(error) => {
                 return print_clap_error(&with_suggestion(error, command_line()), console);
@@ -106,7 +105,7 @@ fn execute(arguments: &mut Arguments, console: &mut Console<'_>) -> Result<u8, S
         let cluster = arguments.target.cluster()?;
         arguments.target.shard_hosts = Some(runtime()?.block_on(shards::hosts_of(&cluster, id))?);
     }
-    let Arguments { target, json, db, json_file, command } = &*arguments;
+    let Arguments { target, json, db, command } = &*arguments;
     let is_single = target.shard.is_some();
     let db = db.or_else(|| target.db());
     let database = || target.cluster().map(|cluster| Database::new(cluster, db, is_single));
@@ -148,7 +147,7 @@ fn execute(arguments: &mut Arguments, console: &mut Console<'_>) -> Result<u8, S
             let mut redis = *redis;
             redis.db = db;
             runtime()?.block_on(bench::refuse_shards(target))?;
-            bench::run(plan, &redis, shape, target, *json, json_file.as_deref(), console)
+            bench::run(plan, &redis, shape, target, *json, console)
         }
     }
 }

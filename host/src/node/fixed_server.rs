@@ -171,14 +171,11 @@ fn timing(
     let in_file = own.election_timeout.map(|shortest| (shortest, shortest * 2));
     let timeout @ (shortest, _) =
         options.given(ELECTION_TIMEOUT).or(in_file).unwrap_or(options.get(ELECTION_TIMEOUT));
-    // Shorten the heartbeat rather than fail, because release b67f1a9 accepted any heartbeat for a
-    // fixed server.
     if heartbeat >= shortest {
-        crate::output::complain!(
-            "store: a heartbeat of {heartbeat:?} is not shorter than the election timeout, so it is \
-             shortened: choose a shorter --heartbeat or a longer --election-timeout"
-        );
-        return Ok((shortest / 4, timeout));
+        return Err(Failure::usage(format!(
+            "the heartbeat ({heartbeat:?}) must be shorter than the election timeout \
+             ({shortest:?}): choose a shorter --heartbeat or a longer --election-timeout"
+        )));
     }
     Ok((heartbeat, timeout))
 }

@@ -262,15 +262,10 @@ impl Cluster {
                      cluster's configuration determines its members",
             )),
             Lbs::OfServers(peers) => Ok(peers.clone()),
-            Lbs::Named(addresses) => match self.status() {
-                Ok(status) => Ok(vec![lb_peer_address(&status).map_err(Failure::unreachable)?]),
-                // Try the addresses as addresses for servers too. In release b67f1a9, that is what
-                // `--lb` meant for commands that send orders.
-                Err(why) => match self.dial(addresses) {
-                    Ok((peer, _)) => Ok(vec![peer]),
-                    Err(_) => Err(Failure::unreachable(why)),
-                },
-            },
+            Lbs::Named(_) => {
+                let peer = self.status().and_then(|status| lb_peer_address(&status));
+                Ok(vec![peer.map_err(Failure::unreachable)?])
+            }
         }
     }
 
@@ -286,19 +281,12 @@ impl Cluster {
                         whole cluster"
                 .to_owned());
         }
-        let (peer, client) = self.dial(peers)?;
-        check_reachable(client, peer)
-    }
-
-    /// Dials the load balancers at the peer addresses `peers`. Returns the peer address of the
-    /// first that replies, and the client address that it reports.
-    fn dial(&self, peers: &[SocketAddr]) -> Result<(SocketAddr, SocketAddr), String> {
         let key = ClusterKey::read(&self.data_dir.key_file()).map_err(|error| error.to_string())?;
         let found = query::block_on(async {
             match race::first_good(peers, |peer| query::dial(peer, &key)).await {
                 Ok((peer, LbLink { endpoint, client, .. })) => {
                     endpoint.close().await;
-                    Ok((peer, client))
+                    check_reachable(client, peer)
                 }
                 Err(all) => {
                     let all: Vec<_> = all.into_iter().map(|(_, error)| error).collect();

@@ -347,12 +347,11 @@ impl ClientPort {
                     evicted_idle_s: items.map_or(0, |report| report.evicted_idle_s),
                 };
                 drop(balancer);
-                // The servers are listed only in `stats cluster`, because some tools read at most
+                // The nodes are described only in `stats cluster`, because some tools read at most
                 // 4,096 bytes of plain `stats`.
                 let own = |out: &mut Statistics| {
                     out.put("client_buffer_bytes", self.counters.buffer_bytes());
                     out.put("clients_cut_off", self.counters.cut_off_connections());
-                    stats::general(&status(), out);
                 };
                 return general.answer(what, own, to);
             }
@@ -497,8 +496,8 @@ mod tests {
         assert!(stats("json").starts_with("STAT status {\"cluster\":null,"));
         let general = stats("");
         assert!(general.starts_with("STAT pid ") && general.len() < 4096, "{general}");
-        assert!(general.contains("STAT lb.bootstrapped 0\r\n"), "{general}");
-        assert!(general.contains("STAT lb.leader -\r\n"), "{general}");
+        assert!(stats("cluster").contains("STAT lb.bootstrapped 0\r\n"));
+        assert!(stats("cluster").contains("STAT lb.leader -\r\n"));
         assert!(stats("connections").starts_with("STAT curr_connections 0\r\n"));
         assert_eq!(stats("events"), "END\r\n");
         assert_eq!(stats("json events"), "STAT events []\r\nEND\r\n");

@@ -14,7 +14,6 @@ use std::process::ExitCode;
 use clap::CommandFactory;
 use client::values::double_dashes;
 use command_line::{Cli, Invocation};
-use commands::legacy_args;
 use config::sources;
 use config::values::DEFAULT_DIR;
 use host::data_dir::{DataDir, acting_user};
@@ -60,7 +59,7 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let variables = sources::Variables::new(std::env::vars_os());
-    let parsed = command_line::parse(legacy_args::rewrite_legacy_args(&args), &variables);
+    let parsed = command_line::parse(args, &variables);
     match parsed.and_then(|cli| run(cli.unwrap_or_else(|error| output::exit_with(&error)))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

@@ -11,7 +11,6 @@ use base::input::text_file::Lines;
 use clap::{CommandFactory, Parser};
 use tokio::runtime::Runtime;
 
-use super::aliases;
 use super::commands::Executor;
 use super::console::Console;
 use super::database::Database;
@@ -82,8 +81,7 @@ fn run_lines(
             Err(Stop::Usage(format!("the line was not run: {why}")))
         } else {
             executor.console.warn(session.warning(typed))?;
-            let reworded = aliases::shell_line(line);
-            match Line::try_parse_from(split_args(reworded.as_deref().unwrap_or(line))) {
+            match Line::try_parse_from(split_args(line)) {
                 Ok(line) => runtime.block_on(executor.run(&line.request)),
                 Err(error) => {
                     Ok(print_clap_error(&with_suggestion(error, Line::command()), executor.console))

@@ -30,21 +30,13 @@ const VARIABLE: &str = "STORE_LOG";
 pub const FOREGROUND: &str = "up";
 
 /// Log targets, each with an alternative name that a filter may use for it.
-const ALIASES: [(&str, &str); 14] = [
+const ALIASES: [(&str, &str); 6] = [
     ("store_host", "store"),
     ("store_storage", "store_server"),
     ("store_replica::control", "store_server::control"),
     ("store_replica::requests", "store_server::requests"),
     ("store_tools::backup", "store_server::backup"),
     ("store_tools::inspect", "store_server::inspect"),
-    ("store_base::auth", "store_common::auth"),
-    ("store_base::input", "store_common::input"),
-    ("store_base::os", "store_common::os"),
-    ("store_base::telemetry", "store_common::telemetry"),
-    ("store_cluster", "store_common::cluster"),
-    ("store_frontend", "store_common::port"),
-    ("store_protocol", "store_common::protocol"),
-    ("store_transport", "store_common::quic"),
 ];
 
 /// Starts logging for the node `name`. `file` is the file behind standard error, if this process
@@ -175,8 +167,6 @@ mod tests {
         assert!(passes("store_server=debug", "store_storage::log_file", Level::DEBUG));
         assert!(!passes("store_storage=warn,store_server=debug", "store_storage", Level::INFO));
         assert!(passes("store_server=debug", "store_replica::control::disk", Level::DEBUG));
-        assert!(passes("store_common::quic::link=debug", "store_transport::link", Level::DEBUG));
-        assert!(!passes("store_common::quic=debug", "store_frontend", Level::DEBUG));
         assert!(!passes(
             "store_replica=warn,store_server=debug",
             "store_replica::control",

@@ -138,7 +138,7 @@ pub(crate) struct AddSrvArgs {
     /// Report each step as one JSON object per line
     #[arg(long, conflicts_with = "foreground")]
     pub(crate) json: bool,
-    /// Host of one load balancer to register with (a legacy form of --join)
+    /// Host of one load balancer to register with (another form of --join)
     #[arg(long, hide = true, conflicts_with = "join")]
     lbip: Option<String>,
     /// Port where the --lbip load balancer listens for servers

@@ -9,7 +9,6 @@ mod config;
 mod doctor;
 mod down;
 mod healthcheck;
-pub(crate) mod legacy_args;
 mod log_and_keystore;
 mod manual;
 mod migrate;

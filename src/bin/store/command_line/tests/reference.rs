@@ -20,6 +20,22 @@ The third column gives the environment variable and the key in the
 apply only to commands that start nodes, except that `STORE_DIR` applies to every command with `--dir`.
 ";
 
+/// Describes the options that `--help` omits, and the forms with a single dash.
+const OTHER_FORMS: &str = "
+## Other forms
+
+`--lbip HOST` and `--lbport PORT` name one load balancer, and default to 127.0.0.1 and the default port. With
+`store addsrv`, they replace `--join`, and the port is the one for servers. With the commands that take `--lb`,
+they replace that option, and the port is the one for clients.
+
+The following options may also be written with a single dash, and in any letter case, such as `-lbIp`.
+
+| program | options |
+| --- | --- |
+| `store` | `-cip`, `-cport`, `-sip`, `-sport`, `-lbip`, `-lbport` |
+| `client` | `-key`, `-keys`, `-value`, `-lbip`, `-lbport`, `-lb`, `-server`, `-timeout` |
+";
+
 /// The minimum number of options that the same commands must share for those options to get their
 /// own section.
 const OWN_SECTION: usize = 8;
@@ -218,7 +234,7 @@ fn sections(program: &Command) -> String {
 fn options_reference_is_up_to_date() {
     let page =
         [INTRODUCTION, &sections(&Cli::command()), &sections(&client::command_line())].concat();
-    assert_written("options.md", &page);
+    assert_written("options.md", &(page + OTHER_FORMS));
 }
 
 pub(super) fn assert_written(name: &str, page: &str) {

@@ -135,7 +135,6 @@ impl View {
 
     pub(super) fn to_json(&self, before: Option<&View>) -> serde_json::Value {
         let mut json = json!(self.status);
-        add_fields_of_b67f1a9(&self.status, &mut json);
         let findings = health::findings(&self.status);
         (json["well"], json["findings"]) = (json!(health::is_healthy(&findings)), json!(findings));
         for (name, server) in &self.status.servers {
@@ -154,24 +153,6 @@ impl View {
             }
         }
         json
-    }
-}
-
-/// Adds the JSON fields that release b67f1a9 printed, for compatibility. That release wrote
-/// booleans as 1 and 0.
-fn add_fields_of_b67f1a9(status: &Status, json: &mut serde_json::Value) {
-    json["address"] = json!(status.lb.as_ref().map(|lb| lb.client));
-    if status.lb.is_some() {
-        json["lb"]["cluster"] = json!(status.cluster);
-        json["lb"]["leader"] = json!(status.leader);
-        json["lb"]["bootstrapped"] = json!(u8::from(status.cluster.is_some()));
-    }
-    for (name, server) in &status.servers {
-        json["servers"][name]["voter"] = match server.vote {
-            Some(Vote::Voter) => json!(1),
-            Some(Vote::Learner) => json!(0),
-            Some(Vote::Removed) | None => json!(null),
-        };
     }
 }
 
