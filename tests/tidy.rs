@@ -240,8 +240,7 @@ fn modules_make_no_banned_calls() {
 fn every_rule_names_an_existing_path() {
     let files = files();
     let named = BANNED.iter().map(|it| it.room).chain(FREE.iter().map(|it| it.0));
-    let named =
-        named.chain(imports::ORDER.iter().map(|it| it.0)).chain(api::PUBLIC).chain(api::EARLIER);
+    let named = named.chain(imports::ORDER.iter().map(|it| it.0)).chain(api::PUBLIC);
     let empty = named.filter(|room| !files.iter().any(|(name, _)| name.starts_with(room)));
     assert_none("rooms without files", &Vec::from_iter(empty.map(str::to_owned)));
 }

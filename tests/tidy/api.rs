@@ -1,5 +1,5 @@
-//! Checks that new types in the public API can be extended compatibly. See "The Rust API" in
-//! docs/reference/compatibility.md.
+//! Checks that new types in the public API can be extended compatibly. See "The public API" in
+//! docs/reference/rust.md.
 //!
 //! A released type must keep its shape, because a program may name all of its fields or variants.
 //! Adding `#[non_exhaustive]` later would break such a program, and even one that uses
@@ -14,12 +14,7 @@
 use super::{assert_none, product, sources};
 
 /// The files whose `pub` types users can name.
-pub(super) const PUBLIC: [&str; 4] =
-    ["client/src/", "client/core/src/", "embed/src/", "server/src/embedding/"];
-
-/// The interface of release b67f1a9, which gets nothing new.
-pub(super) const EARLIER: [&str; 3] =
-    ["client/src/v0.rs", "server/src/embedding/v0.rs", "client/core/src/bench/v0.rs"];
+pub(super) const PUBLIC: [&str; 3] = ["client/src/", "client/core/src/", "embed/src/"];
 
 /// Types that are `pub` only for `store-client`, which does not export them.
 const INTERNAL: [&str; 4] = ["Answer", "Listed", "ListedPage", "Status"];
@@ -63,8 +58,7 @@ fn new_public_types_are_extensible() {
     let mut released: Vec<_> = CLOSED.split_whitespace().collect();
     let mut found = Vec::new();
     for (name, lines) in sources() {
-        let is_in = |rooms: &[&str]| rooms.iter().any(|room| name.starts_with(room));
-        if !is_in(&PUBLIC) || is_in(&EARLIER) {
+        if !PUBLIC.iter().any(|room| name.starts_with(room)) {
             continue;
         }
         let lines: Vec<_> = product(&lines).map(|(_, line)| line).collect();

@@ -45,6 +45,7 @@ pub(super) const ORDER: &[(&str, &[&str])] = &[
     (
         "server/storage/src/",
         &[
+            EMBEDDED_CONVERSION,
             "replay",
             "identity",
             "superseded",
@@ -52,16 +53,16 @@ pub(super) const ORDER: &[(&str, &[&str])] = &[
             "keystore_file",
             "log_file",
             "recovery",
-            "format0",
+            "legacy",
             "files",
         ],
     ),
     ("server/replica/src/", &["control", "requests"]),
     ("server/tools/src/", &["backup", "inspect"]),
-    ("server/src/", &["embedding", "runtime", "config"]),
+    ("server/src/", &["runtime", "config"]),
     ("lb/src/", &["runtime", "stats", "balancer", "routing", "cluster", "config"]),
     ("web/src/", &["port", "systemd", "dashboard", "admin", "metrics", "health", "node", "auth"]),
-    ("client/src/", &["v0", "cli", "migration", "transfer"]),
+    ("client/src/", &["cli", "migration", "transfer"]),
     ("client/core/src/", &["bench", "progress", "api", "routing", "connection", "error"]),
     ("src/bin/store/", &["commands", "command_line"]),
     (
@@ -147,6 +148,15 @@ fn imports(line: &str) -> impl Iterator<Item = &str> {
     paths.filter_map(|path| path.split(|c: char| !c.is_alphanumeric() && c != '_').next())
 }
 
+/// This part of `legacy` rewrites a directory with the rest of its crate, so it is a layer of its
+/// own. The other parts are pure functions that the readers of files call.
+const EMBEDDED_CONVERSION: &str = "legacy/embedded.rs";
+
+/// Returns the layer of the file at `path` within its crate's `src`.
+fn module_of(path: &str) -> &str {
+    if path == EMBEDDED_CONVERSION { path } else { path.split(['/', '.']).next().unwrap_or("") }
+}
+
 #[test]
 fn modules_import_only_lower_layers() {
     let mut found = Vec::new();
@@ -154,7 +164,7 @@ fn modules_import_only_lower_layers() {
         let Some((room, order)) = ORDER.iter().find(|(room, _)| name.starts_with(room)) else {
             continue;
         };
-        let own = name[room.len()..].split(['/', '.']).next().unwrap_or("");
+        let own = module_of(&name[room.len()..]);
         let Some(place) = order.iter().position(|module| *module == own) else { continue };
         if name.ends_with("tests.rs") || name.contains("/tests/") {
             continue;
@@ -176,7 +186,7 @@ fn needs(room: &str) -> BTreeMap<String, BTreeSet<String>> {
         if name.ends_with("tests.rs") || name.contains("/tests/") {
             continue;
         }
-        let own = path.split(['/', '.']).next().unwrap_or("").to_owned();
+        let own = module_of(path).to_owned();
         let others = product(&lines).flat_map(|(_, line)| imports(line));
         let others: Vec<_> = others.filter(|other| *other != own).map(str::to_owned).collect();
         needs.entry(own).or_default().extend(others);

@@ -8,17 +8,20 @@ use anyhow::Context as _;
 use cluster::control::Report;
 use cluster::incarnations::FIXED_CLUSTER_ADVICE;
 use frontend::Service;
-use raft::NodeId;
+use raft::{Membership, NodeId};
+use replica::control::membership::encode_raft_info;
 use replica::control::{ExitReason, Input};
 use state::keystore::Program;
+use storage::identity::Identity;
+use storage::legacy;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use transport::ClusterKey;
 
 use super::member::Member;
-use super::startup::{self, OpenedDir, embedded_format0};
+use super::startup::{self, OpenedDir};
 use super::{Addresses, Resources};
-use crate::config::ServerConfig;
+use crate::config::{FixedCluster, ServerConfig};
 
 /// The placeholder client address of a server that has no client port.
 pub const NO_CLIENTS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
@@ -49,7 +52,7 @@ impl Embedded {
         let Embedding { key, socket, program, is_cut_from } = embedding;
         let addresses = Addresses { client: NO_CLIENTS, peer: socket.local_addr()? };
         if let Some(cluster) = &config.fixed {
-            embedded_format0::convert(&config, cluster)?;
+            convert_old_directory(&config, cluster)?;
         }
         let mut resources = Resources::start(config, &key, socket, addresses, Arc::new(|_| ()))?;
         let (cluster, id) =
@@ -99,4 +102,27 @@ impl Embedded {
         endpoint.close().await;
         ending
     }
+}
+
+/// Converts the server's directory if it has the layout of the first embedded replicas.
+pub(super) fn convert_old_directory(
+    config: &ServerConfig,
+    cluster: &FixedCluster,
+) -> anyhow::Result<()> {
+    let own = cluster.members.iter().find(|member| member.id == cluster.id);
+    let own = &own.context("the replica is not a member of its network")?.info;
+    let members = cluster.members.iter().map(|it| (NodeId(it.id.0), encode_raft_info(&it.info)));
+    legacy::embedded::convert(legacy::embedded::Replica {
+        dir: &config.dir,
+        log_file: &config.log_file,
+        keystore_file: &config.keystore_file,
+        log_options: config.log_options(),
+        identity: Identity {
+            folder: own.folder,
+            cluster: Some(cluster.cluster),
+            server: Some(cluster.id),
+            ..Identity::new(&config.name, own.peer, own.client, Vec::new())
+        },
+        membership: Membership::from_voters(members),
+    })
 }

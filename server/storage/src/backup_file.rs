@@ -70,7 +70,7 @@ pub struct BackupMeta {
     /// instead.
     pub items: u64,
     /// The number of hidden items, which hold scripts, subscriptions and unacknowledged pops.
-    /// Headers written before format 5 lack this field.
+    /// The headers of old backups lack this field.
     #[serde(default)]
     pub hidden_items: u64,
     /// The memory used by the items, in bytes.

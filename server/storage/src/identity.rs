@@ -24,14 +24,14 @@ use serde_json::Value;
 
 use crate::files::errors::{Reaction, diagnose};
 use crate::files::{self, Disk, sync_dir};
-use crate::format0::{self, CONVERTED};
+use crate::legacy::identity::{CONVERTED, convert, is_converted};
 use crate::log_file::{LogEnd, REJOIN_ADVICE};
 
 const IDENTITY: &str = "identity";
 const COPY: &str = "identity.copy";
 
-/// The version of the identity file's format. Versions 2 and 3 are reserved for directories from
-/// [`format0`].
+/// The version of the identity file's format. The versions up to [`CONVERTED`] are reserved for
+/// converted directories.
 const FORMAT: u32 = 1;
 
 /// The persistent identity of the server that owns a data directory.
@@ -77,9 +77,10 @@ impl Identity {
         }
     }
 
-    /// Returns whether the directory was created by the release that wrote format 0.
-    pub fn is_from_format0(&self) -> bool {
-        matches!(self.format, format0::FORMAT | CONVERTED)
+    /// Returns whether the log's high-water files may be missing without any damage. A converted
+    /// directory only needs them once its identity records a position after the start of the log.
+    pub fn may_lack_high_water_files(&self) -> bool {
+        is_converted(self.format) && !self.log.is_some_and(LogEnd::is_after_records)
     }
 }
 
@@ -255,7 +256,7 @@ impl ServerDir {
     /// # Errors
     /// Returns any file system error. The old identity then remains in effect.
     pub fn save(&mut self, mut identity: Identity) -> Result<(), ServerDirError> {
-        if self.identity.as_ref().is_some_and(Identity::is_from_format0) {
+        if self.identity.as_ref().is_some_and(|it| is_converted(it.format)) {
             identity.format = CONVERTED;
         }
         if self.lock.is_none() || self.identity.as_ref() == Some(&identity) {
@@ -352,7 +353,7 @@ fn checksum(identity: &Value) -> String {
 /// Writes both copies of the identity. The sequence number `writes` identifies the newer copy if
 /// they differ later.
 fn write_copies(dir: &Path, identity: &Identity, writes: u64) -> io::Result<()> {
-    let format = if identity.is_from_format0() { CONVERTED } else { identity.format };
+    let format = if is_converted(identity.format) { CONVERTED } else { identity.format };
     let mut identity = serde_json::to_value(identity)?;
     identity["format"] = format.into();
     identity["writes"] = writes.into();
@@ -426,18 +427,13 @@ fn parse(file: &Path, bytes: &[u8]) -> Result<VersionedIdentity, ServerDirError>
     if outer["crc32c"].as_str() != Some(checksum(&inner).as_str()) {
         return Err(damaged(file, "its checksum does not match"));
     }
-    match inner["format"].as_u64() {
-        Some(version) if version == u64::from(format0::FORMAT) => {
-            format0::convert_identity(&mut inner);
-        }
-        Some(version) if version > u64::from(CONVERTED) => {
-            return Err(ServerDirError::NewerVersion {
-                file: file.to_owned(),
-                version: u32::try_from(version).unwrap_or(u32::MAX),
-            });
-        }
-        _ => {}
+    if let Some(version) = inner["format"].as_u64().filter(|it| *it > u64::from(CONVERTED)) {
+        return Err(ServerDirError::NewerVersion {
+            file: file.to_owned(),
+            version: u32::try_from(version).unwrap_or(u32::MAX),
+        });
     }
+    convert(&mut inner);
     let identity = Identity::deserialize(&inner);
     let identity = identity.map_err(|error| damaged(file, error.to_string()))?;
     Ok((inner["writes"].as_u64().unwrap_or(0), identity))

@@ -5,7 +5,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`files`] | file system access, with fault injection for tests |
-//! | [`format0`] | pure conversion of the first release's data, used by the readers below |
+//! | [`legacy`] | the conversion of files in old formats. Only `legacy::embedded` uses the modules below |
 //! | [`recovery`] | pure logic that decides how a server starts from a damaged disk |
 //! | [`log_file`] | the write-ahead log |
 //! | [`keystore_file`] | the checkpoint of the keystore |
@@ -16,9 +16,9 @@
 
 pub mod backup_file;
 pub mod files;
-pub mod format0;
 pub mod identity;
 pub mod keystore_file;
+pub mod legacy;
 pub mod log_file;
 pub mod recovery;
 pub mod replay;

@@ -1,6 +1,5 @@
 //! Initializes a server's directory when a cluster adopts it, and loads its state at each start.
 
-pub(super) mod embedded_format0;
 pub(super) mod identity;
 pub(super) mod quarantine;
 #[cfg(test)]

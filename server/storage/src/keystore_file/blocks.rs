@@ -17,7 +17,7 @@ use super::{
     KeystoreFileError, MAGIC, MESSAGES, PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION,
     VERSIONS, extend_digest,
 };
-use crate::format0;
+use crate::legacy::checkpoint::{Converter, ItemConverter};
 use crate::log_file::{REJOIN_ADVICE, take_membership};
 
 pub(super) const BAD_CRC: &str = "the checksum of the block does not match";
@@ -37,7 +37,7 @@ pub(super) struct Footer {
     pub(super) block: Block,
 }
 
-/// Decodes the body of a position block that was written in format `version`.
+/// Decodes the body of a position block in the current layout. `version` is the file's format.
 fn take_start(mut body: Bytes, version: u32) -> Option<PositionBlock> {
     let mut number = || body.try_get_u64_le().ok();
     let index = number()?;
@@ -55,15 +55,9 @@ fn take_start(mut body: Bytes, version: u32) -> Option<PositionBlock> {
     };
     let hasher = KeyHasher::with_seed(number()?);
     let _id = number()?;
-    if version >= 2 {
-        position.offset_ms = number()?;
-    }
-    if version >= 3 {
-        position.skips = number()?;
-    }
-    if version >= model::version::RIVALS {
-        position.writes = number()?;
-    }
+    position.offset_ms = number()?;
+    position.skips = number()?;
+    position.writes = number()?;
     let membership = take_membership(&mut body)?;
     let meta = CheckpointMeta { index, term, membership };
     body.is_empty().then_some(PositionBlock { position, hasher, meta })
@@ -89,8 +83,8 @@ pub(super) struct Block {
     header: [u8; BLOCK_HEADER_BYTES],
     pub(super) kind: u32,
     pub(super) body: Vec<u8>,
-    /// Whether the block comes from a format 0 file.
-    pub(super) is_format0: bool,
+    /// Converts the block's items if the file has an old format.
+    pub(super) items: ItemConverter,
 }
 
 impl Block {
@@ -117,14 +111,12 @@ pub(super) struct BlockReader<'a, R> {
     has_sessions: bool,
     /// The pieces of an embedding program's state that have been read so far.
     pub(super) program: BytesMut,
-    /// `Some` if the file is in format 0. Holds the sessions block, which must be decoded again
-    /// together with the `uses` block that follows it.
-    format0: Option<Vec<u8>>,
+    converter: Converter,
 }
 
 impl<'a, R: Read> BlockReader<'a, R> {
     pub(super) fn new(path: &'a Path, file: R, size: u64) -> Self {
-        let (at, number, digest, sections, has_sessions, program, format0) = Default::default();
+        let (at, number, digest, sections, has_sessions, program, converter) = Default::default();
         BlockReader {
             path,
             file,
@@ -135,7 +127,7 @@ impl<'a, R: Read> BlockReader<'a, R> {
             sections,
             has_sessions,
             program,
-            format0,
+            converter,
         }
     }
 
@@ -144,27 +136,10 @@ impl<'a, R: Read> BlockReader<'a, R> {
         let version = self.header()?;
         let first = self.next(Vec::new())?;
         self.check(&first)?;
-        let start = (first.kind == POSITION).then(|| self.position(&first.body, version));
+        let decode = |body| take_start(body, version);
+        let start =
+            (first.kind == POSITION).then(|| self.converter.position(&first.body, version, decode));
         start.flatten().ok_or_else(|| self.damaged(&first, "it does not begin with its position"))
-    }
-
-    /// Decodes the position block. Format 0 is detected here, by the length of this block.
-    fn position(&mut self, body: &[u8], version: u32) -> Option<PositionBlock> {
-        take_start(Bytes::copy_from_slice(body), version).or_else(|| {
-            let converted = format0::convert_position(body).filter(|_| version == 1)?;
-            self.format0 = Some(Vec::new());
-            take_start(converted.into(), version)
-        })
-    }
-
-    /// Decodes a sessions block, or the `uses` block that follows it in format 0.
-    fn decode_sessions(&mut self, block: &Block) -> Option<Sessions> {
-        let Some(old) = &mut self.format0 else { return Sessions::decode(&block.body) };
-        if block.kind == SESSIONS {
-            old.clone_from(&block.body);
-        }
-        let uses = (block.kind == format0::USES).then_some(&block.body[..]);
-        Sessions::decode(&format0::convert_sessions(old, uses)?)
     }
 
     /// Decodes a block into `self.sections`. On failure, returns a description of the problem.
@@ -173,9 +148,11 @@ impl<'a, R: Read> BlockReader<'a, R> {
         let mut body = &block.body[..];
         match block.kind {
             SESSIONS if self.has_sessions => return Err("it has two session blocks"),
-            kind if kind == SESSIONS || (kind == format0::USES && block.is_format0) => {
-                self.sections.sessions =
-                    self.decode_sessions(block).ok_or("the sessions cannot be decoded")?;
+            kind if kind == SESSIONS || self.converter.continues_sessions(kind) => {
+                let sessions = self.converter.sessions(kind, body);
+                self.sections.sessions = sessions
+                    .and_then(|it| Sessions::decode(&it))
+                    .ok_or("the sessions cannot be decoded")?;
                 self.has_sessions = true;
             }
             SETTINGS => {
@@ -276,7 +253,7 @@ impl<'a, R: Read> BlockReader<'a, R> {
         self.read(&mut body)?;
         self.digest = extend_digest(&header, self.digest);
         self.number += 1;
-        Ok(Block { number, offset, header, kind, body, is_format0: self.format0.is_some() })
+        Ok(Block { number, offset, header, kind, body, items: self.converter.items() })
     }
 
     fn read(&mut self, bytes: &mut [u8]) -> Result<(), KeystoreFileError> {

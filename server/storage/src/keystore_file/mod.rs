@@ -6,8 +6,8 @@
 //!
 //! # Format
 //!
-//! Integers are little-endian. `NAME.tmp` is an unfinished checkpoint and is ignored. Format 0
-//! files have a version 1 header: see `crate::format0`.
+//! Integers are little-endian. `NAME.tmp` is an unfinished checkpoint and is ignored. Old
+//! formats lack some fields and kinds of blocks: see `crate::legacy`.
 //!
 //! ```text
 //! file      header block* (kinds: one 1, any number of others, one 3 at the end)
@@ -20,27 +20,26 @@
 //!           8   4  length of the body
 //!           12  .  body
 //! kind 1    position: index:u64 term:u64 cas counter:u64 clock_ms:u64 flush_at_ms:u64
-//!           items:u64 seed:u64 id:u64, from version 2 on offset_ms:u64, from version 3 on
-//!           skips:u64, from version 7 on writes:u64, then the membership as of that index,
-//!           as in a log-file
+//!           items:u64 seed:u64 id:u64 offset_ms:u64 skips:u64 writes:u64, then the
+//!           membership as of that index, as in a log-file
 //! kind 2    items of one group: group:u32, then for each item length:u32 and that many
-//!           bytes of the item, as described in `keystore/items/header.rs`. From version 4
-//!           on, the packed entries of an item's tree follow it in pieces of the same
+//!           bytes of the item, as described in `keystore/items/header.rs`.
+//!           The packed entries of an item's tree follow it in pieces of the same
 //!           form, over any number of blocks, until they add up to the tree's totals
 //! kind 4    sessions, when there are any; once, directly after the position:
 //!           the table of `keystore/sessions/`, as described there
 //! kind 5    the state of a program that embeds the server, in pieces; otherwise absent
-//! kind 6    the cluster's settings as JSON, when there are any; from version 2 on
-//! kind 7    a piece of the history, from version 3 on: the oldest position after which it
+//! kind 6    the cluster's settings as JSON, when there are any
+//! kind 7    a piece of the history: the oldest position after which it
 //!           has all events as revision:u64 number:u32, then events as described in
 //!           `common/model/src/operation/event.rs`; none in a backup
-//! kind 8    the effects of one part of an unfinished series, from version 4 on: see
+//! kind 8    the effects of one part of an unfinished series: see
 //!           `keystore/dataset/series.rs`
-//! kind 9    earlier versions of hashes, after the history, from version 4 on: see
+//! kind 9    earlier versions of hashes, after the history: see
 //!           `keystore/feeds/history/versions.rs`
-//! kind 10   a piece of the ring, from version 4 on: a position as in kind 7, then messages
+//! kind 10   a piece of the ring: a position as in kind 7, then messages
 //!           as in `common/model/src/operation/message.rs`; none in a backup
-//! kind 11   the ids of the databases, after any swap, from version 5 on: see
+//! kind 11   the ids of the databases, after any swap: see
 //!           `keystore/items/databases.rs`
 //! kind 3    footer: blocks before it:u64 items:u64 contents:u64 digest:u64;
 //!           the file ends after it

@@ -18,7 +18,6 @@ use super::blocks::{BAD_CRC, Block, BlockReader, Footer};
 use super::write::BLOCK_BYTES;
 use super::{CheckpointMeta, ITEMS, KeystoreFileError, temp_path};
 use crate::files::{self, File};
-use crate::format0;
 
 /// The minimum file size for reading in parallel. For smaller files, starting threads costs more
 /// time than it saves.
@@ -126,8 +125,8 @@ pub fn read_from<R: Read>(
 
 /// Reads all blocks up to the footer and hands the item blocks to `crew`.
 ///
-/// Format 0 hashes items differently, so the keystore's own sum cannot be compared with the footer
-/// of such a file. The items' format 0 hashes are therefore added up here, in `contents`.
+/// If the file's format hashes items differently, the keystore's own sum cannot be compared with
+/// the footer. The hashes of that format are then added up in `contents`.
 fn read_items<R: Read>(
     blocks: &mut BlockReader<'_, R>,
     crew: &mut WorkerPool<'_>,
@@ -138,9 +137,8 @@ fn read_items<R: Read>(
         let digest = blocks.digest;
         let block = blocks.next(crew.buffer())?;
         if block.kind == ITEMS {
-            if block.is_format0 {
-                let sum = contents.get_or_insert(0);
-                *sum = sum.wrapping_add(format0::sum_item_hashes(&block.body));
+            if let Some(sum) = block.items.hash_sum(&block.body) {
+                *contents = Some(contents.unwrap_or(0).wrapping_add(sum));
             }
             // A worker found damage and exited. The caller reports the worker's error in place of
             // this one.
@@ -176,11 +174,9 @@ pub(super) fn restore(restorer: &mut Restorer, block: &Block) -> Result<(), Bloc
         let mut converted = Vec::new();
         while !body.is_empty() {
             let length = body.try_get_u32_le().map_err(|_| "an item is cut short")? as usize;
-            let (mut item, rest) = body.split_at_checked(length).ok_or("an item is cut short")?;
-            if block.is_format0 {
-                format0::convert_item(item, &mut converted).ok_or("an item cannot be decoded")?;
-                item = &converted;
-            }
+            let (item, rest) = body.split_at_checked(length).ok_or("an item is cut short")?;
+            let item =
+                block.items.convert(item, &mut converted).ok_or("an item cannot be decoded")?;
             restorer.put(Some(group), item)?;
             body = rest;
         }

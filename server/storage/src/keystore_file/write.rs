@@ -18,6 +18,7 @@ use super::{
     MESSAGES, PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, VERSIONS, extend_digest,
 };
 use crate::files::{DirectWriter, Disk, write_cached, write_direct};
+use crate::legacy::checkpoint::Layout;
 use crate::log_file::put_membership;
 
 /// The size at which an item block is ended and a new one started.
@@ -211,8 +212,9 @@ fn stream<W: Write>(
     let mut out = BlockWriter { file, pace, kept, buffer, bytes: 0, blocks: 0, digest: 0 };
     let version = position.stamp().version.min(VERSION);
     out.header(version);
+    let layout = Layout::of(version);
 
-    // Write the position block. Later format versions add fields to it.
+    // Write the position block.
     let begin = out.begin(POSITION);
     for number in [meta.index, meta.term, position.cas_counter, position.alive.clock_ms] {
         out.buffer.put_u64_le(number);
@@ -222,14 +224,8 @@ fn stream<W: Write>(
     for number in [position.flush_at_ms, position.sum.items, seed, id] {
         out.buffer.put_u64_le(number);
     }
-    if version >= 2 {
-        out.buffer.put_u64_le(position.offset_ms);
-    }
-    if version >= 3 {
-        out.buffer.put_u64_le(position.skips);
-    }
-    if version >= model::version::RIVALS {
-        out.buffer.put_u64_le(position.writes);
+    for counter in &[position.offset_ms, position.skips, position.writes][..layout.counters] {
+        out.buffer.put_u64_le(*counter);
     }
     put_membership(&mut out.buffer, &meta.membership);
     out.end(begin)?;
@@ -248,7 +244,7 @@ fn stream<W: Write>(
     }
     program.chunks(BLOCK_BYTES).try_for_each(|it| out.block(PROGRAM, |out| out.put_slice(it)))?;
     parts.iter().try_for_each(|part| out.block(PART, |out| out.put_slice(part)))?;
-    if let Some(history) = history.as_ref().filter(|_| version >= 3) {
+    if let Some(history) = history.as_ref().filter(|_| layout.has_history) {
         out.history(history)?;
     }
     if let Some(ring) = ring {

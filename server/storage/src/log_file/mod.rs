@@ -35,7 +35,7 @@
 //! - `high-water` and `high-water.copy`: a position that the log is known to have reached.
 //! - `archive/`: old segments retained by [`LogOptions::keep`], under their original names.
 //!
-//! Integers are little-endian. The oldest segments may be in format 0: see `crate::format0`.
+//! Integers are little-endian. The oldest segments may have an old encoding: see `crate::legacy`.
 //!
 //! A background thread prepares the next segment while the current one is in use, because
 //! overwriting existing blocks syncs faster than growing a file. The thread either fills a new file
@@ -187,9 +187,9 @@
 //! (`LogFile::scan_and_apply`) and retains only the newest entries.
 
 mod archive;
+mod encoding;
 mod error;
 mod excerpt;
-mod format0;
 mod frame;
 mod high_water;
 mod index;
@@ -211,6 +211,7 @@ use std::path::Path;
 use raft::Index;
 use state::command::Payload;
 
+use crate::legacy::log::Encoding;
 use crate::recovery::{Damage, LogScan};
 use scan::ScanDepth;
 
@@ -283,22 +284,23 @@ pub fn high_water(dir: &Path) -> Result<Option<LogEnd>, LogError> {
     Ok(high_water::read(dir)?.map(|known| known.end))
 }
 
-/// Returns whether `dir` holds a format 0 log that has never been opened by a later release.
+/// Returns whether `dir` holds a log with an old encoding that no later release has opened.
 ///
 /// # Errors
 /// Fails like [`LogFile::scan`].
-pub fn has_format0(dir: &Path) -> Result<bool, LogError> {
+pub(crate) fn is_unconverted(dir: &Path) -> Result<bool, LogError> {
     let (_, scan) = scan::scan(dir, Index::MAX, ScanDepth::Needed, None)?;
     let is_blank = scan.is_new && !scan.absent;
-    Ok(is_blank || (scan.end_is_unknown && scan.index.segments().any(|segment| segment.is_format0)))
+    let is_old = scan.index.segments().any(|segment| segment.encoding != Encoding::Current);
+    Ok(is_blank || (scan.end_is_unknown && is_old))
 }
 
-/// Reads a format 0 log without converting its entries, for logs whose entries are not commands of
+/// Reads an old log without converting its entries, for logs whose entries are not commands of
 /// the store. Keeps the entries after the index `after`.
 ///
 /// # Errors
 /// Fails like [`LogFile::open`].
-pub fn read_unconverted(dir: &Path, after: Index) -> Result<LogScan<Payload>, LogError> {
+pub(crate) fn read_unconverted(dir: &Path, after: Index) -> Result<LogScan<Payload>, LogError> {
     let (found, _) = scan::scan(dir, after, ScanDepth::Unconverted, None)?;
     match found.damage.first() {
         Some(damage) => Err(LogError::damaged(&damage.file, damage.offset, damage.what.as_str())),

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use raft::{Entry, Index};
 use state::command::Payload;
 
+use super::encoding;
 use super::error::{Context, LogError};
-use super::format0;
 use super::frame::{ProbeResult, RECORD_HEADER_BYTES, parse, probe};
 use super::index::{LogIndex, POINT_BYTES, Span};
 use super::record::{Record, decode, entry_position, is_entry};
@@ -189,7 +189,7 @@ impl PendingRead {
                 continue;
             }
             let record = decode(head, buffer.slice(body));
-            match record.and_then(|record| format0::convert(span.segment.is_format0, record)) {
+            match record.and_then(|record| encoding::convert(span.segment.encoding, record)) {
                 Some(Record::Entry(entry)) if entry.index == self.next => {
                     self.bytes += total;
                     self.next += 1;

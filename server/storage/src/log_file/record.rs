@@ -174,7 +174,7 @@ pub(super) fn decode(head: RecordHeader, mut body: Bytes) -> Option<Record> {
             commit: take_u64(&mut body)?,
             first_segment: take_u64(&mut body)?,
             turns: take_u64(&mut body)?,
-            // Start records in format 0 lack this field.
+            // The start records of segments with an old encoding lack this field.
             bytes: if body.is_empty() { 0 } else { take_u64(&mut body)? },
         }),
         HARD_STATE => Record::Promise(take_promise(&mut body)?),

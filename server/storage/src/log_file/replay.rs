@@ -10,8 +10,8 @@ use bytes::Bytes;
 use raft::{Body, Index, Position};
 use state::command::Payload;
 
+use super::encoding;
 use super::error::LogError;
-use super::format0;
 use super::frame::{RECORD_HEADER_BYTES, RecordHeader, parse};
 use super::index::LogIndex;
 use super::record::{
@@ -191,7 +191,7 @@ impl Replay {
             self.entry(at, location)?;
             if at.index > self.after {
                 let record = decode(head, bytes.slice(body)).ok_or_else(unknown)?;
-                self.keep(format0::convert(segment.is_format0, record).ok_or_else(unknown)?);
+                self.keep(encoding::convert(segment.encoding, record).ok_or_else(unknown)?);
             }
             self.has_records = true;
             return Ok(());

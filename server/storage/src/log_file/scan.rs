@@ -14,8 +14,8 @@ use bytes::Bytes;
 use raft::{Entry, Index, Position, Term};
 use state::command::Payload;
 
+use super::encoding;
 use super::error::{Context, LogError};
-use super::format0;
 use super::frame::{self, ProbeResult, RECORD_HEADER_BYTES, RecordHeader, is_zero};
 use super::high_water::{self, LogEnd};
 use super::index::LogIndex;
@@ -27,6 +27,7 @@ use super::segment::{
 };
 use super::walk::{Gap, SegmentFacts, Walk, walk};
 use crate::files::errors::{Reaction, diagnose};
+use crate::legacy::log::Encoding;
 use crate::recovery::LogScan;
 
 /// The minimum number of segments for which a second thread reads ahead. Reading ahead keeps a
@@ -100,7 +101,7 @@ pub(super) enum ScanDepth {
     Everything,
     /// Includes archived segments, as if the log had never been compacted. Segments may be skipped.
     History,
-    /// Like `Needed`, but leaves format 0 entries unconverted.
+    /// Like `Needed`, but leaves entries with an old encoding unconverted.
     Unconverted,
 }
 
@@ -157,7 +158,9 @@ impl SegmentPrefix {
     fn segment(&self) -> Option<Segment> {
         let mut segment = Segment::from_header(&self.path, *self.header()?, self.size);
         segment.before = self.start.map(|(_, start)| start.last.index);
-        segment.is_format0 = self.start.is_some_and(|(head, _)| format0::is_start_record(head));
+        if let Some((head, _)) = self.start {
+            segment.encoding = Encoding::of_start_record(head.length);
+        }
         Some(segment)
     }
 }
@@ -478,8 +481,10 @@ impl Scanner<'_> {
     fn segment(&mut self, mut segment: Segment, walked: &Walked) -> Result<bool, LogError> {
         let Walked { bytes, walk } = walked;
         let number = segment.number;
-        segment.is_format0 =
-            self.depth != ScanDepth::Unconverted && format0::is_segment(bytes, walk);
+        segment.encoding = match self.depth {
+            ScanDepth::Unconverted => Encoding::Current,
+            _ => encoding::of_segment(bytes, walk),
+        };
         if self.openings.get(&number).is_some_and(|o| matches!(o.header, HeaderFound::Corrected(_)))
         {
             let what = "one bit of its header has changed";

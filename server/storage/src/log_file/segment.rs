@@ -16,6 +16,7 @@ use super::error::{Context, LogError};
 use super::high_water;
 use crate::files::errors::{Reaction, diagnose};
 use crate::files::{self, File, sync_dir};
+use crate::legacy::log::Encoding;
 
 /// The size of a segment's header, which is also the offset of the first record.
 pub(super) const HEADER_BYTES: usize = 64;
@@ -63,8 +64,8 @@ pub(super) struct Segment {
     pub(super) file: Option<Arc<File>>,
     /// The last index of the log before this segment, or `None` if the segment has no start record.
     pub(super) before: Option<Index>,
-    /// Whether the entries are in format 0, in which case no new entries may be appended.
-    pub(super) is_format0: bool,
+    /// The encoding of the commands. Entries may be appended only if it is the current one.
+    pub(super) encoding: Encoding,
 }
 
 pub(super) fn path_of(dir: &Path, number: u64) -> PathBuf {
@@ -259,15 +260,16 @@ impl Segment {
         let capacity = file.len()? as usize;
         let path = path.into();
         let file = Some(Arc::new(file));
-        Ok(Segment { number, seed, zeroed, capacity, path, file, before: None, is_format0: false })
+        let encoding = Encoding::Current;
+        Ok(Segment { number, seed, zeroed, capacity, path, file, before: None, encoding })
     }
 
     /// Creates a handle for an existing segment whose header has been read.
     pub(super) fn from_header(path: &Path, header: Header, capacity: usize) -> Segment {
         let Header { number, seed, zeroed, .. } = header;
         let path = path.into();
-        let is_format0 = false;
-        Segment { number, seed, zeroed, capacity, path, file: None, before: None, is_format0 }
+        let encoding = Encoding::Current;
+        Segment { number, seed, zeroed, capacity, path, file: None, before: None, encoding }
     }
 
     /// Returns the file for writing, opening it if necessary.

@@ -23,6 +23,7 @@ use super::record::{
 use super::segment::{HEADER_BYTES, Segment};
 use super::spare::SpareMaker;
 use crate::files::File;
+use crate::legacy::log::Encoding;
 
 /// The maximum size of a segment, which is limited by the 32-bit offsets in records.
 pub(super) const MAX_SEGMENT_BYTES: usize = 1 << 31;
@@ -329,10 +330,9 @@ impl LogFile {
             return Err(LogError::Poisoned);
         }
 
-        // A format 0 segment must not receive entries in the current format, so it is treated as
-        // full.
+        // A segment with an old encoding must not receive current entries, so it counts as full.
         let start = if self.started { 0 } else { START_BYTES };
-        if !self.fits(start + size) || (self.active.is_format0 && size > 0) {
+        if !self.fits(start + size) || (self.active.encoding != Encoding::Current && size > 0) {
             self.roll(HEADER_BYTES + START_BYTES + size + RESERVED_TAIL_BYTES)?;
         }
         self.buffer.clear();

@@ -21,7 +21,6 @@ use cluster::rivals::{self, Fork};
 use model::operation::{REVISION_OFFSET, Stamp};
 use model::settings::{Change, FORKS, SHARD_LAYOUT, Source};
 use model::shards::Layout;
-use model::version::{LONG_WORK, RIVALS};
 use raft::{
     Body, Entry, HardState, Index, Member, Membership, NodeId, Position, RestoredState, Suffrage,
     Term,
@@ -31,6 +30,7 @@ use state::keystore::Keystore;
 use storage::backup_file::BackupMeta;
 use storage::identity::{Identity, ServerDir};
 use storage::keystore_file::{self, CheckpointMeta, KeystoreFileError};
+use storage::legacy::restore::{counted_writes, first_entry_format};
 use storage::log_file::{LogArchive, LogFile, LogOpener, LogOptions};
 use storage::recovery::{
     self, Damage, Decision, DiskContents, FoundCheckpoint, FoundLog, LogRepair, Recovery,
@@ -455,7 +455,7 @@ impl Survivor {
             state.prepare(&keystore_file, &mut recovery)?;
         }
         let keystore = replay_all(state, &recovery.restored.entries)?;
-        let writes = (keystore.stamp().version >= RIVALS).then(|| keystore.position().writes);
+        let writes = counted_writes(&keystore);
         let fork = Fork { from: lost, to: cluster, index: last.index, writes, peers };
         let first = first_entry(&keystore, Some(fork), term, unix_ms());
 
@@ -531,7 +531,7 @@ pub fn first_entry(
     unix_ms: u64,
 ) -> Entry<Payload> {
     let index = keystore.applied() + 1;
-    let mut stamp = keystore.stamp();
+    let stamp = Stamp { version: first_entry_format(keystore, fork.is_some()), ..keystore.stamp() };
     let settings = keystore.settings();
     let used = index.saturating_add(settings.get(REVISION_OFFSET).unwrap_or(0));
     let by_clock = Some(unix_ms.saturating_mul(1000)).filter(|offset| *offset > used);
@@ -551,13 +551,8 @@ pub fn first_entry(
             let suspended = layout.for_copy().map(|it| it.to_string());
             change.values.insert(SHARD_LAYOUT.to_owned(), suspended);
         }
-        // Raise the format to one that counts client writes. If this cluster meets the one that it
-        // replaced, those counts decide which of them keeps running.
-        stamp.version = stamp.version.max(RIVALS);
     }
     let change = &serde_json::to_vec(&change).expect("a settings change should serialize to JSON");
-    // Older releases do not know the revision offset, so they must not read this log.
-    let stamp = Stamp { version: stamp.version.max(LONG_WORK), ..stamp };
     let mut payload = BytesMut::new();
     Command::new(stamp, None, Action::Configure { change }).encode(&mut payload);
     Entry { index, term, body: Body::Command(Payload(payload.freeze())) }

@@ -71,11 +71,8 @@ pub fn server(dir: &Path, log_file: &Path, keystore_file: &Path, running: bool) 
     // in between, the newer checkpoint still connects to the log that was read. In the other order,
     // this would look like a gap.
     let (mut found, range) = check_log(log_file, known_end, running);
-    if identity.is_some_and(|identity| identity.is_from_format0()) {
-        // Format 0 has no high-water files, which record the end of the log. A converted directory
-        // only needs them once its identity records a position after the start of the log.
-        let is_due = known_end.is_some_and(LogEnd::is_after_records);
-        found.retain(|finding| is_due || !is_missing_high_water_file(finding));
+    if identity.is_some_and(|identity| identity.may_lack_high_water_files()) {
+        found.retain(|finding| !is_missing_high_water_file(finding));
     }
     findings.extend(found);
     findings.extend(check_checkpoint(keystore_file, range.as_ref()));

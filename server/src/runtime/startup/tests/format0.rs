@@ -22,7 +22,7 @@ use super::crash::scratch;
 use super::life::{Files, files_in};
 use super::start::{Outcome, Started, config, start};
 use crate::config::FixedCluster;
-use crate::runtime::startup::embedded_format0;
+use crate::runtime::embedded::convert_old_directory;
 
 const OPTIONS: LogOptions = LogOptions { segment_bytes: 4096, keep: true };
 
@@ -296,7 +296,7 @@ fn an_embedded_replica_is_converted_whatever_call_fails() {
     let members = members.into();
     let named = Vec::new();
     let cluster = FixedCluster { cluster: ClusterId(7), id: ServerId(1), members, named };
-    let convert = |dir: &Path| embedded_format0::convert(&config(dir), &cluster);
+    let convert = |dir: &Path| convert_old_directory(&config(dir), &cluster);
     let converted = |dir: &Path| {
         convert(dir).unwrap();
         assert!(!dir.join("snapshot").exists() && !dir.join("log-file.format-0").exists());

@@ -1,4 +1,4 @@
-//! Converts the directory of an embedded replica that was written in [format 0](storage::format0).
+//! Converts the directory of an embedded replica that was written in format 0.
 //!
 //! Such a directory has no identity file. Its log holds the program's commands as they are, without
 //! the header that entries have today. The file `snapshot` holds the program's state:
@@ -23,49 +23,63 @@ use base::os::files::with_suffix;
 use base::os::folder_lock::FolderLock;
 use bytes::{Buf, Bytes};
 use model::operation::{Operation, Store, StoreVerb};
-use raft::{Body, Entry, Membership, NodeId, Position};
-use replica::control::membership::encode_raft_info;
+use raft::{Body, Entry, Membership, Position};
 use state::command::{Command, Payload};
-use storage::identity::{Identity, ServerDir};
-use storage::log_file::{self, LogFile, take_membership};
-use storage::recovery::LogScan;
-use storage::replay::ReplayedState;
-use storage::{files, keystore_file};
 
-use crate::config::{FixedCluster, ServerConfig};
+use crate::identity::{Identity, ServerDir};
+use crate::log_file::{self, LogFile, LogOptions, take_membership};
+use crate::recovery::LogScan;
+use crate::replay::ReplayedState;
+use crate::{files, keystore_file};
 
 /// The number of entries per write to the new log.
 const ENTRIES_PER_WRITE: usize = 64;
 
-/// Converts the directory if it is in format 0, taking the members from `cluster`.
+/// The files of an embedded replica, and the facts that format 0 did not record.
+#[derive(Debug)]
+pub struct Replica<'a> {
+    /// The replica's directory.
+    pub dir: &'a Path,
+    /// The path of the log, which is the same before and after the conversion.
+    pub log_file: &'a Path,
+    /// The path for the new checkpoint.
+    pub keystore_file: &'a Path,
+    /// The options for the new log.
+    pub log_options: LogOptions,
+    /// The identity to save. The conversion fills in the end of the log.
+    pub identity: Identity,
+    /// The fixed members of the replica's cluster.
+    pub membership: Membership,
+}
+
+/// Converts the replica's directory if it is in format 0.
 ///
 /// # Errors
 /// Fails if the files are damaged or belong to a cluster with other members, or if the disk fails.
 /// The original files are then kept.
-pub(crate) fn convert(config: &ServerConfig, cluster: &FixedCluster) -> anyhow::Result<()> {
-    let dir = &config.dir;
-    let log = &config.log_file;
+pub fn convert(replica: Replica<'_>) -> anyhow::Result<()> {
+    let Replica { dir, log_file: log, .. } = replica;
     let old_log = with_suffix(log, ".format-0");
     let snapshot = dir.join("snapshot");
     let is_converted = || anyhow::Ok(ServerDir::read_identity(dir)?.is_some());
 
     // If the renamed log exists, an earlier conversion was interrupted and must be completed.
     let is_moved = old_log.try_exists()?;
-    if !is_moved && (is_converted()? || !log_file::has_format0(log)?) {
+    if !is_moved && (is_converted()? || !log_file::is_unconverted(log)?) {
         return Ok(());
     }
     let lock = FolderLock::acquire(dir)?;
     if !is_converted()? {
-        let state = read_snapshot(&snapshot, cluster)?;
+        let state = read_snapshot(&snapshot, &replica.membership)?;
         let found = read_log(if is_moved { &old_log } else { log }, &state)?;
         if !is_moved {
             files::rename(log, &old_log)?;
             files::sync_dir(dir)?;
         }
         files::remove_all(log)?;
-        files::remove_all(&config.keystore_file)?;
+        files::remove_all(replica.keystore_file)?;
         drop(lock);
-        write(config, cluster, &state, found)?;
+        write(replica, &state, found)?;
     }
     files::remove_all(&snapshot)?;
     files::sync_dir(dir)?;
@@ -74,10 +88,9 @@ pub(crate) fn convert(config: &ServerConfig, cluster: &FixedCluster) -> anyhow::
 }
 
 /// Reads the snapshot at `path`, or returns the empty state if the file does not exist.
-fn read_snapshot(path: &Path, cluster: &FixedCluster) -> anyhow::Result<ReplayedState> {
+fn read_snapshot(path: &Path, members: &Membership) -> anyhow::Result<ReplayedState> {
     let mut state = ReplayedState::empty();
-    let members = cluster.members.iter().map(|it| (NodeId(it.id.0), encode_raft_info(&it.info)));
-    state.meta.membership = Membership::from_voters(members);
+    state.meta.membership = members.clone();
     let bytes = match files::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(state),
         read => read.with_context(|| format!("cannot read {}", path.display()))?,
@@ -137,13 +150,12 @@ fn read_log(path: &Path, state: &ReplayedState) -> anyhow::Result<LogScan<Payloa
 
 /// Writes the new files, the identity last.
 fn write(
-    config: &ServerConfig,
-    cluster: &FixedCluster,
+    replica: Replica<'_>,
     state: &ReplayedState,
     found: LogScan<Payload>,
 ) -> anyhow::Result<()> {
-    let mut dir = ServerDir::open(&config.dir)?;
-    let (mut log, _) = LogFile::open(&config.log_file, config.log_options(), 0)?;
+    let mut dir = ServerDir::open(replica.dir)?;
+    let (mut log, _) = LogFile::open(replica.log_file, replica.log_options, 0)?;
     log.append(Some(found.hard_state), &[], 0)?;
     log.reset(Position { index: state.meta.index, term: state.meta.term })?;
     for stretch in found.stretches {
@@ -157,17 +169,9 @@ fn write(
     }
     log.finish()?;
     drop(log);
-    keystore_file::write(&config.keystore_file, &state.keystore.freeze(), &state.meta)?;
-    keystore_file::write_members(&config.keystore_file, &state.meta.membership)?;
-    let own = cluster.members.iter().find(|member| member.id == cluster.id);
-    let own = &own.context("the replica is not a member of its network")?.info;
-    Ok(dir.save(Identity {
-        folder: own.folder,
-        cluster: Some(cluster.cluster),
-        server: Some(cluster.id),
-        log: log_file::high_water(&config.log_file)?,
-        ..Identity::new(&config.name, own.peer, own.client, Vec::new())
-    })?)
+    keystore_file::write(replica.keystore_file, &state.keystore.freeze(), &state.meta)?;
+    keystore_file::write_members(replica.keystore_file, &state.meta.membership)?;
+    Ok(dir.save(Identity { log: log_file::high_water(replica.log_file)?, ..replica.identity })?)
 }
 
 /// Converts an entry to the current format, in which a program's command is the value of a storage
