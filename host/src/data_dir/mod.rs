@@ -19,6 +19,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `settings` | the recorded settings of a node |
+//! | `legacy` | the conversion of settings that old releases have recorded |
 //! | `moved` | the translation of recorded paths after the directory has moved |
 //! | `command_lock` | the lock that serializes commands, and the detection of killed ones |
 //! | `last_exit` | why a node exited on its own |
@@ -31,6 +32,7 @@ pub mod acting_user;
 pub mod command_lock;
 pub mod last_exit;
 pub mod launcher;
+pub(crate) mod legacy;
 mod moved;
 pub mod owner;
 pub mod settings;

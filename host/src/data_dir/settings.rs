@@ -15,11 +15,11 @@ use base::os::dns::Remote;
 use base::os::files::{self, Disk, FileSystem as _};
 use config::{NodeKind, Record};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 use storage::identity::ServerDir;
 use tracing::warn;
 
-use super::{Node, SETTINGS, moved};
+use super::{Node, SETTINGS, legacy, moved};
 use crate::output::{CommandResult, Failure, complain};
 
 /// The settings of a node's last start.
@@ -183,8 +183,7 @@ impl Node {
         };
         serde_json::from_slice(&text)
             .and_then(|mut settings| {
-                convert_format0(&mut settings);
-                migrate_memory_limit(&mut settings);
+                legacy::convert_settings(&mut settings);
                 if let Some(dir) = data_dir_of(path) {
                     moved::translate_paths(&mut settings, &dir);
                 }
@@ -246,18 +245,6 @@ fn data_dir_of(settings_file: &Path) -> Option<PathBuf> {
     std::path::absolute(settings_file).ok()?.ancestors().nth(2).map(Path::to_owned)
 }
 
-/// Appends the unit `m` to a recorded memory limit that this release would reject. Earlier releases
-/// read every plain number as MiB. This release rejects a large plain number, because the user
-/// probably meant bytes. With the unit, the node can still start with the limit that it had.
-fn migrate_memory_limit(settings: &mut serde_json::Value) {
-    if let Some(serde_json::Value::String(limit)) = settings.pointer_mut("/options/memory_limit")
-        && limit.parse::<u32>().is_ok()
-        && base::input::memory_limit(limit).is_err()
-    {
-        limit.push('m');
-    }
-}
-
 /// Restricts the node's files at `path` to their owner, including existing files with wider
 /// permissions.
 pub(crate) fn restrict_permissions(path: &Path) {
@@ -268,48 +255,6 @@ pub(crate) fn restrict_permissions(path: &Path) {
         }
         Err(error) => warn!("others may be able to read {}: {error}", path.display()),
     }
-}
-
-// Conversion from the `settings.json` of format 0, which has a field for every option, whether it
-// was given or not.
-
-/// For each option of format 0: its field, its current name, its unit, and its default in that
-/// format.
-const FORMAT0_OPTIONS: [(&str, &str, &str, &str); 9] = [
-    ("dead_after_ms", "dead_after", "ms", "30000ms"),
-    ("heartbeat_ms", "heartbeat", "ms", "50ms"),
-    ("election_timeout", "election_timeout", "", "200ms..400ms"),
-    ("max_item_bytes", "max_item_size", "", "1048576"),
-    ("checkpoint_after_bytes", "checkpoint_after", "", "67108864"),
-    ("keep_log", "keep_log", "", "false"),
-    ("memory_limit_mib", "memory_limit", "", "0"),
-    ("expect", "expect", "", "2"),
-    ("policy", "policy", "", "leader"),
-];
-
-/// Converts settings of format 0 to the current form, and leaves other settings unchanged. An
-/// option is treated as given unless it has its default value.
-fn convert_format0(settings: &mut Value) {
-    let Some(fields) = settings.as_object_mut() else { return };
-    if fields.contains_key("options") || !fields.contains_key("max_item_bytes") {
-        return;
-    }
-    let mut options = Map::new();
-    for (field, name, unit, default) in FORMAT0_OPTIONS {
-        let typed = match fields.remove(field) {
-            None => continue,
-            Some(Value::String(word)) => word,
-            Some(range @ Value::Object(_)) => {
-                format!("{}ms..{}ms", range["low_ms"], range["high_ms"])
-            }
-            Some(value) => format!("{value}{unit}"),
-        };
-        if typed != default {
-            options.insert(name.to_owned(), typed.into());
-        }
-    }
-    fields.insert("options".to_owned(), options.into());
-    fields.insert("removed".to_owned(), json!(false));
 }
 
 #[cfg(test)]

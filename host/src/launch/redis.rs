@@ -16,7 +16,7 @@ use model::settings::{CONFIG_FILE, ClusterSettings, REDIS_CONF, RedisConf};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use super::location;
-use crate::data_dir::DataDir;
+use crate::data_dir::{DataDir, legacy};
 use crate::node::sockets::LOOPBACK;
 use crate::operator::{access, hosts};
 use crate::output::{CommandResult, Failure, complain};
@@ -31,7 +31,9 @@ pub fn prepare(
 ) -> CommandResult {
     location::check_standby(options, data_dir)?;
     set_password(options, redis.password.as_deref(), data_dir)?;
-    check_plain_port(options, data_dir)?;
+    if !legacy::close_plain_listeners(options, data_dir)? {
+        warn_of_plain_port(options);
+    }
     if let Some(directives) = &redis.directives {
         if redis.is_protected {
             check_protected_mode(options, RedisConf(directives), data_dir)?;
@@ -112,49 +114,12 @@ fn check_protected_mode(
     Ok(())
 }
 
-/// Keeps the plaintext port and Unix socket closed after an upgrade from release 0.5, which served
-/// only `tls-port`. Where clients need certificates, an upgrade must not open a way around them.
-fn check_plain_port(options: &mut Config, data_dir: &DataDir) -> CommandResult {
-    let was_closed = data_dir.load_balancers()?.first().is_some_and(|(_, lb)| {
-        let had_certificates = lb.options.given(TLS_CLIENT_CA).flatten().is_some();
-        // Detect release 0.5 by its options: later releases give a directives file to every node
-        // that replaces a Redis.
-        let is_old = lb.options.given(DIRECTIVES_FILE).is_none()
-            && lb.options.given(PLAIN_PORT).is_none()
-            && lb.options.given(UNIX_PLAIN).is_none();
-        lb.options.given(KEEP_TLS_ONLY).unwrap_or(had_certificates && is_old)
-    });
-
-    // The listeners stay closed until the user gives `--plain-port` or turns off client
-    // certificates. Record the decision for later starts.
+/// Warns if Redis's `port` is served without TLS beside its `tls-port`.
+fn warn_of_plain_port(options: &Config) {
     let is_asked = options.origin(PLAIN_PORT).is_some_and(|it| it != Origin::Redis);
-    let stays_closed = was_closed && !is_asked && options.given(TLS_CLIENT_CA) != Some(None);
-    if was_closed {
-        options.set(KEEP_TLS_ONLY, stays_closed);
+    if let Some(port) = options.get(PLAIN_PORT).filter(|_| !is_asked).map(|it| it.value) {
+        complain!("store: port {port} is served without TLS, as in Redis: set port 0 to close it");
     }
-    if stays_closed && options.origin(UNIX_PLAIN) == Some(Origin::Redis) {
-        options.unset(UNIX_PLAIN);
-        complain!(
-            "store: the Unix socket still needs TLS, as before the upgrade: use \
-                 --unix-plain to serve it without TLS"
-        );
-    }
-    match options.get(PLAIN_PORT).filter(|_| !is_asked).map(|it| it.value) {
-        Some(port) if stays_closed => {
-            options.unset(PLAIN_PORT);
-            complain!(
-                "store: port {port} stays closed, because clients have needed certificates \
-                     so far: --plain-port {port} opens it"
-            );
-        }
-        Some(port) => {
-            complain!(
-                "store: port {port} is served without TLS, as in Redis: set port 0 to close it"
-            );
-        }
-        None => {}
-    }
-    Ok(())
 }
 
 /// Writes the directives to the file that the nodes read, and adds its path to `options`.
