@@ -58,9 +58,9 @@ pub fn choose<E>(
     }
 
     // The file is a restore if it has changed since the last clean shutdown, while the store's data
-    // has not. A ledger of format 6 records only whether that shutdown was clean.
+    // has not.
     let store = progress()?;
-    let is_restore = ledger.stop.as_ref().map_or(ledger.is_final, |stop| {
+    let is_restore = ledger.stop.as_ref().is_some_and(|stop| {
         let at_stop = stop.files.get(ledger.layout.relative_path(source));
         store.has_same_data(stop.progress) && at_stop.is_some_and(|it| *it != fingerprint)
     });

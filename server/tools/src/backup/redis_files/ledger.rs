@@ -44,7 +44,7 @@ pub struct Ledger {
     /// The fingerprints of the files that the store has written, as long as they are in place.
     pub(super) written: Vec<u64>,
     /// The fingerprints of foreign files that do not prevent a start: the store has already run
-    /// beside them, or an operator has chosen other data. A ledger of format 6 lacks this field.
+    /// beside them, or an operator has chosen other data. `None` until a start has decided that.
     pub(super) tolerated: Option<Vec<u64>>,
     /// The server that last wrote one of Redis's files.
     pub(super) writer: Option<String>,
@@ -110,6 +110,9 @@ impl Ledger {
         let damaged = || format!("{} is damaged: remove it", path.display());
         let mut ledger: Ledger = serde_json::from_slice(&text).with_context(damaged)?;
         ledger.data_dir = data_dir.to_owned();
+        // Old ledgers do not record the state at the shutdown. Without it, a changed file cannot be
+        // recognized as a restore, so treat that shutdown like a crash.
+        ledger.is_final &= ledger.stop.is_some();
         let dir = data_dir.join(&ledger.layout.dir);
         ledger.layout.dir = dir.canonicalize().unwrap_or(dir);
         Ok(Some(ledger))
@@ -130,8 +133,8 @@ impl Ledger {
         let mut ledger =
             Ledger { data_dir: data_dir.to_owned(), layout, is_single, ..previous.clone() };
 
-        // The ledger is new or has format 6. If the store already has data and has never used
-        // Redis's files, it has been running beside them, so they must not prevent a start.
+        // If the store already has data and has never used Redis's files, it has been running
+        // beside them, so they must not prevent a start.
         if ledger.tolerated.is_none() {
             let was_served = has_store && !ledger.is_in_use();
             ledger.tolerated = Some(if was_served { ledger.fingerprints() } else { Vec::new() });
@@ -142,9 +145,6 @@ impl Ledger {
             ledger.is_final = false;
             ledger.stop = None;
         }
-        // A ledger of format 6 does not record which files existed at the stop.
-        ledger.is_final &= ledger.stop.is_some()
-            || ledger.layout.startup_source() == previous.layout.startup_source();
         if ledger != previous
             && let Err(error) = ledger.persist()
         {
@@ -183,14 +183,8 @@ impl Ledger {
 
     /// Returns the server's cluster and the index of its last log entry at the last clean shutdown.
     pub fn stopped_at(&self) -> Option<Origin> {
-        match &self.stop {
-            Some(CleanStop { progress, .. }) => {
-                Some(Origin { cluster: progress.cluster, index: progress.index })
-            }
-            // A format 6 ledger does not record the shutdown, but the file written at that time
-            // does.
-            None => self.layout.startup_source().filter(|it| self.knows(it))?.origin(),
-        }
+        let progress = self.stop.as_ref()?.progress;
+        Some(Origin { cluster: progress.cluster, index: progress.index })
     }
 
     /// Clears `is_final` if a server has run since the last clean stop. `log_end` is the server's
