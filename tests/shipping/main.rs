@@ -24,7 +24,7 @@ mod redis_differential;
 mod redis_tools;
 mod released_api;
 mod released_data;
-mod released_lines;
+mod released_scripts;
 mod restores;
 mod rolling_upgrade;
 mod scaling;

@@ -45,7 +45,7 @@ fn the_debian_package_is_installed_upgraded_and_purged() {
         return;
     }
     // The package of this release has no store.toml yet.
-    let Some(released) = releases::ROLLING[0].source() else { return };
+    let Some(released) = releases::since_format(1).next().unwrap().source() else { return };
     let _place = beside_another();
     let dir = TempDir::new().unwrap();
     let old = package(&released, dir.path(), "0.0.1");

@@ -89,7 +89,7 @@ fn the_backup_of_each_release_is_restored() {
 
 #[test]
 fn redis_data_loads_from_a_directory_a_backup_and_a_dump() {
-    for release in releases::ALL.iter().filter(|it| it.format >= model::version::TRANSACTIONS) {
+    for release in releases::since_format(3) {
         let Some(stored) = Stored::unpack(release.commit, "data.tar.gz") else { return };
         let expected = stored.expected_in("redis");
         stored.types("store verify redis/store-data redis/items.backup").expect(0);
@@ -111,7 +111,7 @@ fn redis_data_loads_from_a_directory_a_backup_and_a_dump() {
 }
 
 fn each_release_with_collections(test: impl Fn(&Stored, &Value)) {
-    for release in releases::ALL.iter().filter(|it| it.format >= model::version::COLLECTIONS) {
+    for release in releases::since_format(4) {
         let Some(stored) = Stored::unpack(release.commit, "data.tar.gz") else { return };
         test(&stored, &stored.expected_in("collections"));
     }

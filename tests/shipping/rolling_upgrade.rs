@@ -1,35 +1,29 @@
-//! Upgrades a running cluster of an earlier release, built from the Git history, one server at a
-//! time under load. The upgrade is rolled back once, while one server still runs the release. No
-//! write may be lost or applied twice, and old and new servers must agree on their data.
-//!
-//! The tests are in `last_release`, which the CI gate runs, and in `older_releases`.
+//! Upgrades a running cluster of the last release, built from the Git history, one server at a time
+//! under load. The upgrade is rolled back once, while one server still runs the release. No write
+//! may be lost or applied twice, and old and new servers must agree on their data.
 
-mod collections;
 mod job_writer;
-mod last_release;
-mod older_releases;
 mod polls;
 mod redis_writer;
 mod restarts;
 mod rollback;
-mod standbys;
-mod users;
+mod shards;
 
 use std::io;
 use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use job_writer::JobWriter;
-use model::version::{COLLECTIONS, FUNCTIONS, HIGH_DATABASES, TRANSACTIONS, Versions};
+use model::version::Versions;
 use redis_writer::RedisWriter;
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
 use support::ports::free_port;
 use support::process::finish;
-use support::releases::Release;
-use support::resp::Redis;
+use support::releases::{LAST, last_programs};
+use support::resp::{Redis, is_of_outage};
 use support::{Stop, eventually, look_in_log, wait_for_log};
 
 const SERVERS: [&str; 3] = ["srv-1", "srv-2", "srv-3"];
@@ -43,11 +37,21 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// The rounds that each writer must finish after a step of the upgrade.
 const ROUNDS_PER_STEP: u64 = 3;
 
-fn assert_builds(release: Release) {
-    let Some(old) = release.programs() else { return };
+/// The gate runs this test first, so that no other one waits for the build.
+#[test]
+fn last_release_builds() {
+    let Some(old) = last_programs() else { return };
     for program in [old.store, old.client] {
-        finish(Command::new(program).arg("--version")).expect(0).says(release.version);
+        finish(Command::new(program).arg("--version")).expect(0).says(LAST.version);
     }
+}
+
+/// The first reply that is not one of a failover. The command must be harmless if it is repeated.
+fn answer(node: SocketAddr, words: &[&str]) -> String {
+    eventually("a leader answers", PATIENCE, || match Redis::open(node).unwrap().try_call(words) {
+        Ok(reply) if is_of_outage(&reply) => Err(reply),
+        reply => reply.map_err(|error| error.to_string()),
+    })
 }
 
 /// A client that numbers its writes. So it may send one again, and each answer must be exact.
@@ -107,9 +111,6 @@ impl Writer<'_> {
 struct Upgrade<'a> {
     cluster: TestCluster,
     rounds: &'a [AtomicU64],
-    from: Release,
-    /// When srv-2, which has clients at its own port, has ended as a release that loses acks then.
-    stops: Vec<Instant>,
 }
 
 impl Upgrade<'_> {
@@ -149,8 +150,6 @@ impl Upgrade<'_> {
 
     fn restart(&mut self, name: &str, program: &[String]) {
         self.cluster.stop(name);
-        let loses_acks = self.from.commit == "72932c11" && name == "srv-2" && program == NEW;
-        self.stops.extend(loses_acks.then(Instant::now));
         self.start(name, program);
     }
 
@@ -208,72 +207,21 @@ impl Upgrade<'_> {
         wait_for_log(&self.cluster.home().join("srv-3"), &["continuing with the snapshot"]);
     }
 
-    /// Asserts that a new server refuses the transactions that the release lacks, and says why.
-    fn refuses_transactions(&self, server: &str) {
-        if self.from.format >= HIGH_DATABASES {
-            // The release lacks none, so even its newest ones must work.
-            let mut redis = Redis::open(self.cluster.client_address(server)).unwrap();
-            return redis.expect(&[("SELECT 16", "+OK"), ("SET early 1", "+OK")]);
-        }
-        if self.from.format >= FUNCTIONS {
-            let mut redis =
-                support::resp::Redis::open(self.cluster.client_address(server)).unwrap();
-            let mut monitor =
-                support::resp::Redis::open(self.cluster.client_address(server)).unwrap();
-            monitor.expect(&[("MONITOR", "+OK")]);
-            redis.expect(&[
-                ("EVAL return{redis.call('echo','a'),2} 0", "[a, :2]"),
-                ("SELECT 16", "+OK"),
-            ]);
-            for line in ["SET early 1", "BLPOP early 0.1"] {
-                let reply = redis.ask(line);
-                assert!(reply.contains("finish the upgrade"), "{line}: {reply}");
-            }
-            return;
-        }
-        if self.from.format >= COLLECTIONS {
-            let library = "#!lua name=early\nredis.register_function('f', function() end)";
-            let commands: [&[&str]; 3] = [
-                &["FUNCTION", "LOAD", library],
-                &["HSETEX", "early", "FIELDS", "1", "a", "1"],
-                &["SWAPDB", "0", "1"],
-            ];
-            for words in commands {
-                let reply = collections::answer(self.cluster.client_address(server), words);
-                assert!(reply.contains("finish the upgrade") || reply.contains("lacks"), "{reply}");
-            }
-            return;
-        }
-        if self.from.format >= TRANSACTIONS {
-            return collections::are_refused(self.cluster.client_address(server));
-        }
-        let words = ["HSET", "early", "a", "1"];
-        let reply = collections::answer(self.cluster.client_address(server), &words);
-        assert!(reply.contains("finish the upgrade"), "{server} has answered {reply}");
-    }
-
     fn play(&mut self, old: &[String]) {
         self.writes_go_on();
         self.restart("srv-1", NEW);
         self.restart("srv-2", NEW);
         self.lead("srv-1");
         self.leave_behind(old);
-        self.refuses_transactions("srv-1");
-        self.refuses_transactions("srv-2");
-        self.agree_in(self.from.format);
+        self.agree_in(LAST.format);
         // The way back: the release reads all that the new servers have written.
         self.restart("srv-1", old);
         self.restart("srv-2", old);
         self.restart("srv-3", NEW);
         self.lead("srv-1");
-        self.refuses_transactions("srv-3");
-        self.agree_in(self.from.format);
+        self.agree_in(LAST.format);
         self.restart("srv-2", NEW);
         self.restart("srv-1", NEW);
-        if self.from.format == TRANSACTIONS {
-            let server = self.cluster.client_address("srv-1");
-            collections::pass_no_old_load_balancer(self.cluster.lb_client(), server);
-        }
         self.cluster.stop_lb();
         self.cluster.start_lb();
         self.writes_go_on();
@@ -309,22 +257,19 @@ fn start_cluster(old: &[String]) -> TestCluster {
     cluster
 }
 
-fn upgrade(from: Release) {
-    let Some(old) = from.programs().map(|programs| programs.prefix()) else { return };
+#[test]
+fn cluster_is_upgraded_under_load_and_can_roll_back() {
+    let Some(old) = last_programs().map(|programs| programs.prefix()) else { return };
     let cluster = start_cluster(&old);
     // The second writer's server leads at some times, and forwards at others.
     let addresses = [cluster.lb_client(), cluster.client_address("srv-2")];
-    let redis_at = if from.format >= TRANSACTIONS { &addresses[..] } else { &[] };
-    let mut redis_writers =
-        Vec::from_iter(redis_at.iter().copied().map(|at| RedisWriter::new(at, from.format)));
-    let jobs_at = if from.format >= FUNCTIONS { &addresses[..] } else { &[] };
-    let mut job_writers = Vec::from_iter(jobs_at.iter().copied().map(JobWriter::new));
-    let writers_at = addresses.iter().chain(redis_at).chain(jobs_at);
-    let all_rounds = Vec::from_iter(writers_at.map(|_| AtomicU64::new(0)));
+    let mut redis_writers = addresses.map(RedisWriter::new);
+    let mut job_writers = addresses.map(JobWriter::new);
+    let all_rounds: [AtomicU64; 6] = Default::default();
     let (rounds, other_rounds) = all_rounds.split_at(addresses.len());
-    let (redis_rounds, job_rounds) = other_rounds.split_at(redis_at.len());
+    let (redis_rounds, job_rounds) = other_rounds.split_at(addresses.len());
     let stop = AtomicBool::new(false);
-    let mut upgrade = Upgrade { cluster, rounds: &all_rounds, from, stops: Vec::new() };
+    let mut upgrade = Upgrade { cluster, rounds: &all_rounds };
     std::thread::scope(|scope| {
         let _stop = Stop(&stop);
         for (session, (address, rounds)) in (1..).zip(addresses.into_iter().zip(rounds)) {
@@ -341,13 +286,17 @@ fn upgrade(from: Release) {
         upgrade.play(&old);
     });
     redis_writers.iter().for_each(RedisWriter::assert_written);
-    for writer in &job_writers {
-        writer.assert_written(&job_writer::pops_in_doubt(addresses[1], &upgrade.stops));
-    }
+    eventually("no pop is in doubt", PATIENCE, || {
+        match answer(addresses[1], &["INDOUBT", "LIST"]) {
+            listed if listed == "[]" => Ok(()),
+            listed => Err(listed),
+        }
+    });
+    job_writers.iter().for_each(JobWriter::assert_written);
     let mut lb = Connection::open(addresses[0]).unwrap();
     for (own, rounds) in (1..).zip(rounds) {
         assert_written(&mut lb, own, rounds.load(Ordering::Relaxed));
     }
-    Redis::open(addresses[0]).unwrap().expect(&[("HSET late a 1", ":1"), ("EXISTS early", ":0")]);
+    Redis::open(addresses[0]).unwrap().expect(&[("HSET late a 1", ":1")]);
     upgrade.cluster.store("verify store-data").expect(0);
 }

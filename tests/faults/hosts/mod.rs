@@ -72,7 +72,7 @@ fn hosts_survive_random_faults_and_operator_actions() {
     if !has_network.join().unwrap() || !support::has(&["openssl"], what) {
         return;
     }
-    let Some(last_release) = releases::LAST.programs() else { return };
+    let Some(last_release) = releases::last_programs() else { return };
     let _machine = undisturbed();
     let first = variable("STORE_HOSTS_SEED", 1);
     let seeds = first..first + variable("STORE_HOSTS_RUNS", 4);

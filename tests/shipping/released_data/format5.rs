@@ -1,8 +1,11 @@
 //! Tests the `format5/` directory of the archives: large strings, functions, pops with uncertain
 //! delivery, swapped databases, RDB files, and the data of `store redis-server`.
 
+use std::fs;
+
 use nix::sys::signal::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
+use support::certificates::write_certificates;
 use support::releases;
 
 use super::stored::Stored;
@@ -21,7 +24,7 @@ const PARTS: [&str; 9] = [
 ];
 
 fn each_release(test: impl Fn(&Stored, &Value)) {
-    for release in releases::ALL.iter().filter(|it| it.format >= model::version::FUNCTIONS) {
+    for release in releases::since_format(5) {
         let Some(stored) = Stored::unpack(release.commit, "data.tar.gz") else { return };
         let expected = stored.expected_in("format5");
         for part in expected.as_object().unwrap().keys() {
@@ -107,4 +110,35 @@ fn a_killed_redis_server_starts_again_at_another_path() {
             server.stop(Signal::SIGTERM);
         }
     });
+}
+
+/// Release 0.5 served only `tls-port`, and ignored `port` beside it.
+#[test]
+fn upgrade_keeps_the_plain_port_closed_if_clients_needed_certificates() {
+    let Some(stored) = Stored::unpack("72932c11", "data.tar.gz") else { return };
+    stored
+        .types("mv format5/single single && rm single/store-data/lb-1/settings.json.copy")
+        .expect(0);
+    write_certificates(&stored.folder);
+    // The archive's host had no TLS, so add the options as that release recorded them.
+    let path = stored.path("single/store-data/lb-1/settings.json");
+    let mut settings: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    for (option, file) in
+        [("tls_cert", "cert.pem"), ("tls_key", "key.pem"), ("tls_client_ca", "clients.pem")]
+    {
+        settings["options"][option] = json!(stored.path(file));
+    }
+    fs::write(path, settings.to_string()).unwrap();
+
+    let start = "cd single && store redis-server redis.conf --daemonize yes --port 6379 \
+        --tls-port 6380 --tls-cert-file ../cert.pem --tls-key-file ../key.pem \
+        --tls-ca-cert-file ../clients.pem";
+    // The second start reads the decision that the first one has recorded.
+    for _ in 0..2 {
+        stored.types(start).expect(0).complains("--plain-port 6379 opens it");
+        stored.types("bash -c ': </dev/tcp/127.0.0.1/6379'").expect(1).complains("refused");
+        stored.types("store down --dir single").expect(0);
+    }
+    stored.types(&format!("{start} --plain-port 6379")).expect(0);
+    stored.assert_replies_at(6379, None, &stored.expected_in("format5")["single"]);
 }

@@ -29,7 +29,7 @@ const PARTS: [&str; 11] = [
 const OF_CLUSTER: &[&str] = &["items", "users", "config", "writes", "written"];
 
 fn each_release(test: impl Fn(&Stored, &Value)) {
-    for release in releases::ALL.iter().filter(|it| it.format >= model::version::STANDBYS) {
+    for release in releases::since_format(6) {
         let Some(stored) = Stored::unpack(release.commit, "data.tar.gz") else { return };
         let expected = stored.expected_in("format6");
         for part in expected.as_object().unwrap().keys() {

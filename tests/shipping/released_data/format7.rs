@@ -38,7 +38,7 @@ const OF_CLUSTER: &[&str] = &["items", "config", "writes", "written"];
 const SINGLE_HOST: &str = "store redis-server redis.conf";
 
 fn each_release(test: impl Fn(&Stored, &Value)) {
-    for release in releases::ALL.iter().filter(|it| it.format >= model::version::LONG_KEYS) {
+    for release in releases::since_format(7) {
         let Some(stored) = Stored::unpack(release.commit, "data.tar.gz") else { return };
         let expected = stored.expected_in("format7");
         for part in expected.as_object().unwrap().keys() {

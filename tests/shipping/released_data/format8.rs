@@ -33,7 +33,7 @@ const PARTS: [&str; 12] = [
 const OF_CLUSTER: &[&str] = &["items", "config", "writes", "written"];
 
 fn each_release(test: impl Fn(&Stored, &Value)) {
-    for release in releases::ALL.iter().filter(|it| it.format >= model::version::SHARDS) {
+    for release in releases::since_format(8) {
         let Some(stored) = Stored::unpack(release.commit, "data.tar.gz") else { return };
         let expected = stored.expected_in("format8");
         for part in expected.as_object().unwrap().keys() {

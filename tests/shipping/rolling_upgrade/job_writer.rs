@@ -1,4 +1,4 @@
-//! A producer and a worker that use format 5 features during an upgrade: pipelines that share a log
+//! A producer and a worker that run during an upgrade. They use pipelines that share a log
 //! entry, a function loaded by the old release, chunked strings, and blocking pops with delivery
 //! tags.
 //!
@@ -8,15 +8,12 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
-
-use model::commands::IN_DOUBT_AFTER;
 
 use support::cluster::PATIENCE;
 use support::eventually;
 use support::resp::{Redis, command, pipeline};
 
-use super::collections::answer;
+use super::answer;
 use super::redis_writer::{ask, next_reply};
 
 const LIBRARY: &str = "#!lua name=jobs
@@ -122,9 +119,9 @@ impl JobWriter {
         rest.unwrap_or_else(|| panic!("a wrong string of {} bytes: {value:.200}", value.len()))
     }
 
-    /// Asserts that each job was pushed once, and is delivered, in its queue, or among `in_doubt`.
+    /// Asserts that each job was pushed once, and is either delivered or in its queue.
     /// A round without an answer may be missing.
-    pub(super) fn assert_written(&self, in_doubt: &[String]) {
+    pub(super) fn assert_written(&self) {
         let mut client = Redis::open(self.address).unwrap();
         let ledger = client.call(&["GET", &self.ledger]);
         let numbers = self.after_text(&ledger).split_whitespace();
@@ -133,7 +130,6 @@ impl JobWriter {
         for (round, (&progress, pushes)) in self.rounds.iter().zip(pushes).enumerate() {
             let count = client.call(&["GET", &self.key(round, "count")]);
             let queued = client.call(&["LLEN", &self.key(round, "queue")]);
-            let is_kept = in_doubt.contains(&self.key(round, "queue"));
             let is_right = matches!(
                 (progress, pushes, &count[..], &queued[..]),
                 (Progress::Delivered, 1, "3", ":0")
@@ -141,33 +137,8 @@ impl JobWriter {
                     // The worker may have left the reply to its pop unread.
                     | (Progress::Begun, 1, "2" | "3", ":0" | ":1")
                     | (Progress::Begun, 0, "nil" | "1" | "2", ":0")
-            ) || (is_kept
-                && (progress, pushes, &count[..], &queued[..]) == (Progress::Pushed, 1, "3", ":0"));
+            );
             assert!(is_right, "round {round}, {progress:?}: {pushes} pushes, {count}, {queued}");
         }
     }
-}
-
-/// The keys of the pops in doubt. No node was killed, but a server of 72932c11 loses the last acks of
-/// its own port when it stops. So this asserts that each was popped at `server`, shortly before one of
-/// these `stops` of the release.
-pub(super) fn pops_in_doubt(server: SocketAddr, stops: &[Instant]) -> Vec<String> {
-    let mut client = Redis::open(server).unwrap();
-    eventually("only the release has left pops in doubt", PATIENCE, || {
-        if stops.iter().any(|stop| stop.elapsed() < IN_DOUBT_AFTER) {
-            return Err("they are not listed yet".to_owned());
-        }
-        let asked = Instant::now();
-        let listed = client.ask("INDOUBT LIST");
-        let key_of = |pop: &str| {
-            let [_, _, key, age, ..] = Vec::from_iter(pop.split(", "))[..] else { return None };
-            let popped = asked - Duration::from_millis(age[1..].parse().ok()?);
-            let is_near =
-                |stop: &Instant| popped < *stop && *stop - popped < Duration::from_secs(5);
-            let is_own = key.starts_with(&format!("{}/", server.port()));
-            (is_own && stops.iter().any(is_near)).then(|| key.to_owned())
-        };
-        let pops = listed.split("]], ").filter(|pop| *pop != "[]");
-        pops.map(key_of).collect::<Option<_>>().ok_or(listed.clone())
-    })
 }

@@ -1,17 +1,15 @@
-//! Checks that blocking pops, consumer groups, channels and watches work between old and new nodes,
-//! from format 4 on. Clients wait at every node, leadership moves to the other version, and another
-//! node wakes them.
+//! Checks that blocking pops, consumer groups, channels and watches work between old and new nodes.
+//! Clients wait at every node, leadership moves to the other version, and another node wakes them.
 
 use std::net::SocketAddr;
 
 use model::version::Versions;
 use support::cluster::PATIENCE;
 use support::eventually;
-use support::releases::Release;
+use support::releases::{LAST, last_programs};
 use support::resp::Redis;
 
-use super::collections::answer;
-use super::{NEW, SERVERS, Upgrade, start_cluster};
+use super::{NEW, SERVERS, Upgrade, answer, start_cluster};
 
 /// Wakes the clients of one name, and edits large collections. A repetition has no effect.
 const PRODUCE: &str = "local name = ARGV[1]
@@ -85,14 +83,14 @@ fn serve_under(upgrade: &Upgrade<'_>, leader: &str, served: &mut usize) {
     }
 }
 
-pub(super) fn serve_waiting_clients(from: Release) {
-    let Some(old) = from.programs().map(|programs| programs.prefix()) else { return };
-    let mut upgrade =
-        Upgrade { cluster: start_cluster(&old), rounds: &[], from, stops: Vec::new() };
+#[test]
+fn blocked_clients_are_served_across_old_and_new_nodes() {
+    let Some(old) = last_programs().map(|programs| programs.prefix()) else { return };
+    let mut upgrade = Upgrade { cluster: start_cluster(&old), rounds: &[] };
     // A new cluster begins in format 1, whose checkpoints have no history for the watches.
     eventually("the release's format", PATIENCE, || {
         let format = upgrade.number(&upgrade.cluster.leader()?, "format_version")?;
-        (format == u64::from(from.format)).then_some(()).ok_or(format!("format {format}"))
+        (format == u64::from(LAST.format)).then_some(()).ok_or(format!("format {format}"))
     });
     assert_eq!(answer(upgrade.cluster.lb_client(), &["SET", "first", "entry"]), "+OK");
     for server in SERVERS {
@@ -100,7 +98,7 @@ pub(super) fn serve_waiting_clients(from: Release) {
     }
     let mut served = 0;
     for (server, format) in
-        SERVERS.into_iter().zip([from.format, from.format, Versions::own().newest])
+        SERVERS.into_iter().zip([LAST.format, LAST.format, Versions::own().newest])
     {
         upgrade.restart(server, NEW);
         upgrade.lead("srv-3");

@@ -1,5 +1,5 @@
 //! A Redis client that runs during an upgrade, using transactions, a script loaded by the old
-//! release, and a watch. From format 4 on, each round also passes a job through a list.
+//! release, and a watch. Each round also passes a job through a list.
 //!
 //! The client's node also restarts, so a round may get no reply. Each round has its own keys and is
 //! never retried.
@@ -15,7 +15,6 @@ const SCRIPT: &str = "return redis.call('HINCRBY', KEYS[1], 'field', 1)";
 
 pub(super) struct RedisWriter {
     address: SocketAddr,
-    has_lists: bool,
     sha: String,
     /// The last event that it has seen.
     event: String,
@@ -36,14 +35,13 @@ pub(super) fn ask(client: &mut Redis, line: &str) -> Option<String> {
 }
 
 impl RedisWriter {
-    pub(super) fn new(address: SocketAddr, format: u32) -> RedisWriter {
+    pub(super) fn new(address: SocketAddr) -> RedisWriter {
         // A new cluster refuses scripts until its leader has met all members.
         let sha = eventually("the script is loaded", PATIENCE, || {
             let reply = Redis::open(address).unwrap().call(&["SCRIPT", "LOAD", SCRIPT]);
             if reply.starts_with('-') { Err(reply) } else { Ok(reply) }
         });
-        let has_lists = format >= model::version::COLLECTIONS;
-        RedisWriter { address, has_lists, sha, event: "0".to_owned(), acknowledged: Vec::new() }
+        RedisWriter { address, sha, event: "0".to_owned(), acknowledged: Vec::new() }
     }
 
     fn key(&self, round: usize) -> String {
@@ -80,11 +78,9 @@ impl RedisWriter {
             ask(&mut client, &format!("XREAD BLOCK 0 STREAMS changes:{key} {}", self.event))?;
         assert_eq!(events.matches("event, set").count(), 2, "{events}");
         self.event = events.split("[[").nth(2).unwrap().split(',').next().unwrap().to_owned();
-        if self.has_lists {
-            assert_eq!(ask(&mut client, &format!("RPUSH {key}list a b c"))?, ":3");
-            assert_eq!(ask(&mut client, &format!("BRPOP {key}list 0"))?, format!("[{key}list, c]"));
-            assert_eq!(ask(&mut client, &format!("LRANGE {key}list 0 -1"))?, "[a, b]");
-        }
+        assert_eq!(ask(&mut client, &format!("RPUSH {key}list a b c"))?, ":3");
+        assert_eq!(ask(&mut client, &format!("BRPOP {key}list 0"))?, format!("[{key}list, c]"));
+        assert_eq!(ask(&mut client, &format!("LRANGE {key}list 0 -1"))?, "[a, b]");
         Some(client)
     }
 

@@ -1,13 +1,13 @@
-//! Checks `store restart` on nodes of an earlier release.
+//! Checks `store restart` on nodes of the last release.
 
 use support::background::Background;
-use support::certificates::write_certificates;
 use support::process::run;
-use support::releases::Release;
+use support::releases::last_programs;
 use support::resp::{Redis, ask_all};
 
-pub(super) fn restart_all(from: Release) {
-    let Some(old) = from.programs() else { return };
+#[test]
+fn restart_upgrades_nodes_of_the_last_release() {
+    let Some(old) = last_programs() else { return };
     let home = Background::new();
     let ip = home.lb.ip().to_string();
     run(&old.store, home.cwd(), &["up", "--servers", "1", "--ip", &ip]).expect(0);
@@ -16,9 +16,10 @@ pub(super) fn restart_all(from: Release) {
     home.client("get kept").expect(0).says("kept 1");
 }
 
-/// Upgrades a store whose items take 95% of its memory limit. Most have deadlines, which count now.
-pub(super) fn take_writes_when_nearly_full(from: Release) {
-    let Some(old) = from.programs() else { return };
+/// Upgrades a store whose items take 95% of its memory limit.
+#[test]
+fn nearly_full_store_accepts_writes_after_the_upgrade() {
+    let Some(old) = last_programs() else { return };
     let home = Background::new();
     let line = format!("redis-server --daemonize yes --bind {} --maxmemory 1mb", home.lb.ip());
     run(&old.store, home.cwd(), &Vec::from_iter(line.split(' '))).expect(0);
@@ -47,27 +48,4 @@ pub(super) fn take_writes_when_nearly_full(from: Release) {
     // With the new member removed again, the data are exactly those from before the upgrade.
     client.expect(&[("SREM i2 7", ":1")]);
     assert!(used(&mut client) <= before);
-}
-
-/// Upgrades from a release that served only `tls-port`.
-pub(super) fn keep_the_plain_port_closed(from: Release) {
-    let Some(old) = from.programs() else { return };
-    let home = Background::new();
-    write_certificates(&home);
-    let line = format!(
-        "redis-server --daemonize yes --bind {} --port 6379 --tls-port 6380 --tls-cert-file cert.pem \
-         --tls-key-file key.pem --tls-ca-cert-file clients.pem --databases 1000 --appendonly true",
-        home.lb.ip()
-    );
-    let plain = || Redis::open((home.lb.ip(), 6379).into());
-    run(&old.store, home.cwd(), &Vec::from_iter(line.split(' '))).expect(0);
-    for _ in 0..2 {
-        assert!(plain().is_err());
-        home.store("down").expect(0);
-        home.store(&line).expect(0).complains("--plain-port 6379 opens it");
-    }
-    assert!(plain().is_err());
-    home.store("down").expect(0);
-    home.store(&format!("{line} --plain-port 6379")).expect(0);
-    plain().unwrap().expect(&[("SET a 1", "+OK")]);
 }

@@ -17,7 +17,7 @@ use support::eventually;
 use support::foreground::Foreground;
 use support::ports::free_port;
 use support::process::{command, run, store_program};
-use support::releases::Release;
+use support::releases::last_programs;
 use support::resp::Redis;
 
 use super::NEW;
@@ -73,7 +73,7 @@ const OPTIONS: &[(&str, &str)] = &[
     ("proxy-protocol", "10.0.1.0/24,unix"),
     ("enable-shutdown", "yes"),
     ("directives-file", "{files}/directives"),
-    // An empty path clears the recorded one. `after_directives` uses real certificates.
+    // An empty path clears the recorded one. The test of directives uses real certificates.
     ("auth-file", ""),
     ("tls-cert", ""),
     ("tls-key", ""),
@@ -150,9 +150,10 @@ fn await_parameter(address: SocketAddr, name: &str, value: &str) {
 }
 
 /// Rolls back two of three servers and their load balancer, without repeating any option.
-pub(super) fn after_options(to: Release) {
+#[test]
+fn rollback_works_after_any_option_or_setting() {
     const UPGRADED: [&str; 2] = ["srv-2", "srv-3"];
-    let Some(programs) = to.programs() else { return };
+    let Some(programs) = last_programs() else { return };
     let old = programs.prefix();
     let mut cluster = super::start_cluster(&old);
     fs::write(cluster.cwd().join("token"), "a-token-that-is-long-enough").unwrap();
@@ -188,14 +189,13 @@ pub(super) fn after_options(to: Release) {
     run(&programs.store, cluster.cwd(), &["config"]).expect(0).says("jobs:*");
     await_parameter(cluster.client_address("srv-2"), "maxclients", "500");
 
-    // Each policy survives a restart of this program, and a rollback yields the nearest policy that
-    // the release knows.
+    // Each policy survives a restart of this program, and a rollback.
     for policy in EvictionPolicy::ALL {
         restart(&mut cluster, "srv-3", NEW, &format!("--evict {}", policy.redis_name()));
         restart(&mut cluster, "srv-3", NEW, "");
         assert_eq!(recorded_policy(&cluster, "srv-3"), policy);
         restart(&mut cluster, "srv-3", &old, "");
-        assert_eq!(recorded_policy(&cluster, "srv-3"), policy.in_format(to.format));
+        assert_eq!(recorded_policy(&cluster, "srv-3"), policy);
     }
     cluster.wait_for_servers(3);
     cluster.client("get kept").expect(0).says("kept 1");
@@ -249,8 +249,9 @@ fn sample(row: &Directive) -> &'static str {
 }
 
 /// Rolls back two of three hosts, each time with the redis.conf that this program has used.
-pub(super) fn after_directives(to: Release) {
-    let Some(old) = to.programs() else { return };
+#[test]
+fn rollback_works_after_any_directive() {
+    let Some(old) = last_programs() else { return };
     let home = Background::new();
     write_certificates(&home);
     let files = home.cwd().display();

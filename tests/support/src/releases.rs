@@ -1,7 +1,7 @@
-//! Provides the sources and binaries of earlier releases, taken from the Git history.
+//! Provides the sources of all releases and the programs of the last one, from the Git history.
 //!
 //! ```text
-//! let Some(old) = release.programs() else { return };    // before a cluster takes its place
+//! let Some(old) = releases::last_programs() else { return };  // before a cluster takes its place
 //! run(&old.store, dir, &["up"]);
 //! ```
 //!
@@ -40,15 +40,29 @@ pub const ALL: &[Release] = &[
     Release { commit: "34dac1f4", version: "1.1.0", format: 8 },
 ];
 
-/// The releases that this program must work with in one cluster: all but the first.
-pub const ROLLING: &[Release] = ALL.split_first().unwrap().1;
-
-/// The last release, which is the only one that the gate builds.
+/// The last release, which is the only one that this program must work with in one cluster.
 pub const LAST: Release = *ALL.last().unwrap();
 
-/// The others of [`ROLLING`]. A test that needs their programs belongs in a module named
-/// `older_releases`, which the gate leaves to `.ci/release`.
-pub const OLDER: &[Release] = ROLLING.split_last().unwrap().1;
+/// Returns the releases whose format is `format` or a later one, oldest first.
+pub fn since_format(format: u32) -> impl Iterator<Item = &'static Release> {
+    ALL.iter().filter(move |release| release.format >= format)
+}
+
+/// Returns the programs of [`LAST`], of a debug build. The first call takes a minute or more, so a
+/// test calls this before it takes a place for a cluster. `None`: as in [`Release::source`].
+pub fn last_programs() -> Option<Programs> {
+    if let Some(prebuilt) = std::env::var_os("STORE_RELEASES") {
+        return Some(Programs::in_folder(&Path::new(&prebuilt).join(LAST.commit)));
+    }
+    let source = LAST.source()?;
+    let (dir, _turn) = LAST.turn();
+    let built = dir.join("built");
+    if !built.exists() {
+        finish(&mut Release::build(&dir, &source)).expect(0);
+        File::create(built).unwrap();
+    }
+    Some(Programs::in_folder(&dir.join("debug")))
+}
 
 /// The paths of a release's programs.
 #[derive(Clone, Debug)]
@@ -74,11 +88,6 @@ impl Programs {
 }
 
 impl Release {
-    /// The release of this commit.
-    pub fn named(commit: &str) -> Release {
-        *ALL.iter().find(|release| release.commit == commit).expect("the commit of a release")
-    }
-
     /// The folder with its sources. `None`: git or the history is missing, which has been said.
     pub fn source(self) -> Option<PathBuf> {
         let (dir, _turn) = self.turn();
@@ -107,24 +116,8 @@ impl Release {
         Some(source)
     }
 
-    /// Its programs, of a debug build. The first call takes a minute or more, so a test calls this
-    /// before it takes a place for a cluster. `None`: as in [`Release::source`].
-    pub fn programs(self) -> Option<Programs> {
-        if let Some(prebuilt) = std::env::var_os("STORE_RELEASES") {
-            return Some(Programs::in_folder(&Path::new(&prebuilt).join(self.commit)));
-        }
-        let source = self.source()?;
-        let (dir, _turn) = self.turn();
-        let built = dir.join("built");
-        if !built.exists() {
-            finish(&mut self.build(&dir, &source)).expect(0);
-            File::create(built).unwrap();
-        }
-        Some(Programs::in_folder(&dir.join("debug")))
-    }
-
     /// The command that builds the programs into `dir`.
-    fn build(self, dir: &Path, source: &Path) -> Command {
+    fn build(dir: &Path, source: &Path) -> Command {
         // Cargo files the crates of a workspace under the path of their wrapper. Without one, those
         // of the release would replace those under test, which have the same names.
         let wrapper = dir.join("rustc");
@@ -133,14 +126,12 @@ impl Release {
         let mut cargo = Command::new(env!("CARGO"));
         cargo.current_dir(source).args(["build", "--locked", "--bin", "store", "--bin", "client"]);
         cargo.arg("--config").arg(crate::root().join(".cargo/config.toml"));
-        if ROLLING.contains(&self) {
-            // The dependencies get the same features as for the tests only if a test or an example
-            // is built, too. An empty example of a crate without dependencies costs least.
-            let examples = source.join("server/raft/examples");
-            fs::create_dir_all(&examples).unwrap();
-            fs::write(examples.join("empty.rs"), "//! Does nothing.\nfn main() {}\n").unwrap();
-            cargo.args(["--workspace", "--example", "empty"]);
-        }
+        // The dependencies get the same features as for the tests only if a test or an example
+        // is built, too. An empty example of a crate without dependencies costs least.
+        let examples = source.join("server/raft/examples");
+        fs::create_dir_all(&examples).unwrap();
+        fs::write(examples.join("empty.rs"), "//! Does nothing.\nfn main() {}\n").unwrap();
+        cargo.args(["--workspace", "--example", "empty"]);
         // Cargo has set these for the test. The build script of `ring` watches them, so the next
         // build of the tests would compile it again, and all that depends on it.
         for (name, _) in std::env::vars_os() {

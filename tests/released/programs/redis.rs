@@ -1,16 +1,10 @@
-//! A program for what release 72932c11 has added to the Rust API. It never changes.
-//!
-//! It names the new functions, fields and variants. So it stops compiling if one of them changes.
+//! Uses the client library's URLs, Redis commands and types of values.
 
-use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use client::transaction::{Content, Op, Reply, Transaction};
-use client::transfer::redis::{
-    CopyError, ExtraKeys, Follower, Forecast, RdbFile, Report, Source, Url, repair,
-};
 use client::watch::{Update, WatchOptions};
 use client::{Access, AccessArgs, Cluster, Options, status};
 
@@ -28,14 +22,27 @@ pub(crate) async fn use_cluster(lb: SocketAddr) -> Result<(), Failure> {
     assert_eq!(store.command_in_database(db, ["RPUSH", "u/jobs", "a"]).await?, Reply::Integer(1));
     assert!(Cluster::from_url(&format!("{url}?option=1"), Options::default()).is_err());
 
+    read_collections(&store).await?;
     watch_a_large_string(&store).await?;
     let access: io::Result<Access> = AccessArgs::default().read_for(&[url]);
-    read_status(lb, &access?).await?;
-    let repaired: Result<(), CopyError> = repair(&store).await;
-    repaired?;
-    assert_eq!(ExtraKeys::default(), ExtraKeys::Report);
-    // These only have to compile.
-    let _ = (copy, check);
+    read_status(lb, &access?).await
+}
+
+async fn read_collections(store: &Cluster) -> Result<(), Failure> {
+    for (words, content, name) in [
+        (&["RPUSH", "c/list", "a"][..], Content::List, "list"),
+        (&["SADD", "c/set", "a"], Content::Set, "set"),
+        (&["ZADD", "c/zset", "1", "a"], Content::SortedSet, "zset"),
+        (&["XADD", "c/stream", "*", "a", "1"], Content::Stream, "stream"),
+    ] {
+        let _: Reply = store.command(words).await?;
+        let done = store.transact(&Transaction::new().then([Op::get(words[1])])).await?;
+        assert_eq!(done.results[0].item().ok_or("no item")?.content, content);
+        assert_eq!(content.type_name(), name);
+    }
+    assert_eq!(Content::LargeHash.type_name(), "hash");
+    assert_eq!(store.command(["LLEN", "c/list"]).await?, Reply::Integer(1));
+    assert_eq!(store.command_in_database(2, ["LLEN", "c/list"]).await?, Reply::Integer(0));
     Ok(())
 }
 
@@ -73,16 +80,4 @@ async fn read_status(lb: SocketAddr, access: &Access) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-async fn copy(file: File, source: Source, to: &Cluster) -> Result<(), CopyError> {
-    let _: Source = source.with_extra_keys(ExtraKeys::Ignore).with_extra_keys(ExtraKeys::Remove);
-    let file = RdbFile::verify(file)?.with_extra_keys(ExtraKeys::RemoveStale, "dump.rdb");
-    let Report { libraries, extra, .. } = file.copy(to, false, |_: u64| {}).await?;
-    let _: (u64, Vec<String>) = (libraries, extra);
-    Ok(())
-}
-
-async fn check(url: &Url, to: &Cluster, forecast: &mut Forecast) -> Result<(), CopyError> {
-    Follower::check(url, Access::default(), to, forecast).await
 }

@@ -1,9 +1,8 @@
-//! Tests that the command lines of each release still work and print the output that scripts rely
-//! on.
+//! Tests that the command lines of the last release still work, and print the output that scripts
+//! rely on.
 //!
-//! `tests/released/COMMIT/` contains two scripts that passed with that release. They change only to
-//! apply an upgrade step of the manual. `lines.txt` operates a cluster, and `options.txt` passes
-//! each command every option in its help.
+//! The scripts in `tests/released/scripts` passed with that release. They change only to use a new
+//! release's additions, or to apply an upgrade step of the changelog.
 //!
 //! | line | meaning |
 //! | --- | --- |
@@ -99,7 +98,7 @@ fn run(step: &Step, home: &Background) -> Result<(), String> {
 }
 
 fn play(script: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(script);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/scripts").join(script);
     let steps = steps(&std::fs::read_to_string(path).unwrap());
     assert!(!steps.is_empty());
     let home = Background::new();
@@ -113,83 +112,48 @@ fn play(script: &str) {
 }
 
 #[test]
-fn the_lines_of_b67f1a9() {
-    play("b67f1a9/lines.txt");
+fn script_for_options_passes() {
+    play("options.txt");
 }
 
 #[test]
-fn the_options_of_b67f1a9() {
-    play("b67f1a9/options.txt");
+fn script_for_nodes_passes() {
+    play("nodes.txt");
 }
 
 #[test]
-fn the_lines_of_a4e95f79() {
-    play("a4e95f79/lines.txt");
+fn script_for_items_passes() {
+    play("items.txt");
 }
 
 #[test]
-fn the_options_of_a4e95f79() {
-    play("a4e95f79/options.txt");
+fn script_for_transactions_passes() {
+    play("transactions.txt");
 }
 
 #[test]
-fn the_lines_of_1da5ec53() {
-    play("1da5ec53/lines.txt");
+fn script_for_types_passes() {
+    play("types.txt");
 }
 
 #[test]
-fn the_options_of_1da5ec53() {
-    play("1da5ec53/options.txt");
+fn script_for_redis_passes() {
+    play("redis.txt");
 }
 
 #[test]
-fn the_lines_of_235719dd() {
-    play("235719dd/lines.txt");
+fn script_for_standbys_passes() {
+    play("standbys.txt");
 }
 
 #[test]
-fn the_options_of_235719dd() {
-    play("235719dd/options.txt");
+fn script_for_restores_passes() {
+    play("restores.txt");
 }
 
 #[test]
-fn the_lines_of_72932c11() {
-    play("72932c11/lines.txt");
-}
-
-#[test]
-fn the_options_of_72932c11() {
-    play("72932c11/options.txt");
-}
-
-#[test]
-fn the_lines_of_c563f25f() {
-    play("c563f25f/lines.txt");
-}
-
-#[test]
-fn the_options_of_c563f25f() {
-    play("c563f25f/options.txt");
-}
-
-#[test]
-fn the_lines_of_ff031cad() {
-    play("ff031cad/lines.txt");
-}
-
-#[test]
-fn the_options_of_ff031cad() {
-    play("ff031cad/options.txt");
-}
-
-#[test]
-fn the_lines_of_34dac1f4() {
-    play("34dac1f4/lines.txt");
-}
-
-#[test]
-fn the_options_of_34dac1f4() {
-    play("34dac1f4/options.txt");
+fn script_for_shards_passes() {
+    play("shards.txt");
 }
 
 #[test]

@@ -1,22 +1,17 @@
-//! A program for what release 1da5ec53 has added to the Rust API. It never changes.
-//!
-//! It names the new functions, fields and variants. So it stops compiling if one of them changes.
+//! Uses the client library's transactions and watches.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
-use client::bench::{self, RedisPlan, RedisWorkload, Sampler, Shape};
-use client::migration::Migration;
 use client::transaction::{
     Condition, Content, Done, Expiry, Found, Op, Output, Reply, Transaction, TransactionError,
 };
-use client::transfer::{self, Written, rebalance, redis};
 use client::watch::{
     Bookmark, Event, EventId, EventKind, Mirror, ParseEventIdError, Snapshot, Update, Watch,
     WatchError, WatchOptions,
 };
-use client::{Access, Cluster, Error, Options, status};
+use client::{Cluster, Error, Options};
 use tokio::time::Instant;
 
 type Failure = Box<dyn std::error::Error>;
@@ -28,10 +23,8 @@ pub(crate) async fn use_cluster(lb: SocketAddr) -> Result<(), Failure> {
     let store = Cluster::new(vec![lb], Options { deadline: LONG, ..Options::default() });
     transact(&store).await?;
     watch(&store).await?;
-    // These only have to compile.
-    let _ = (describe, measure, migrate, rebalance);
-    let _ =
-        async |server| -> Result<(), String> { status::ready(server, &Access::default()).await };
+    // This only has to compile.
+    let _ = describe;
     Ok(())
 }
 
@@ -116,7 +109,6 @@ async fn watch(store: &Cluster) -> Result<(), Failure> {
 fn describe(transaction: TransactionError, watch: WatchError, reply: Reply) -> [String; 3] {
     use EventKind::{Deadline, Delete, DeletePrefix, Evict, Expire, Flush};
     let _ = [Deadline, Delete, DeletePrefix, Evict, Expire, Flush];
-    let _: usize = embed::MAX_COMMAND_BYTES;
     let transaction = match transaction {
         TransactionError::Failed(text) | TransactionError::Invalid(text) => text,
         TransactionError::OutOfMemory => "full".to_owned(),
@@ -139,73 +131,4 @@ fn describe(transaction: TransactionError, watch: WatchError, reply: Reply) -> [
         other => format!("{other:?}"),
     };
     [transaction, watch, reply]
-}
-
-fn measure(plan: &bench::Plan, targets: fn() -> bench::Targets) -> Result<bench::Results, Error> {
-    use RedisWorkload::{Hash, Incr, Multi, Script};
-    let shape = Shape::default();
-    let mut sampler = Sampler::new(plan, &shape);
-    let (_, _, kind): (u32, bool, usize) = (sampler.key(), sampler.is_get(), sampler.value_kind());
-    let kind: &bench::ValueKind = &sampler.value_kinds()[kind];
-    let _: (usize, Option<u64>, usize) = (kind.bytes, kind.ttl_s, shape.mean_value_size(plan));
-    let mut redis = RedisPlan::default();
-    (redis.db, redis.waitaof, redis.waitaof_after_reply) = (1_u8, false, false);
-    for workload in [RedisWorkload::String, Hash, Incr, Multi, Script] {
-        redis.workload = workload;
-        bench::run_with(plan, &redis, targets(), &bench::Ends::new())?;
-    }
-    bench::run_shaped(plan, &redis, &shape, targets(), &bench::Ends::new())
-}
-
-async fn migrate(from: &str, at: Vec<SocketAddr>) -> Result<Vec<String>, Failure> {
-    use redis::SourceError::{Connection, NoLogin, Refused};
-    let to = Cluster::with_unix_socket("store.sock", Options::default());
-    let access = || Access::default().with_host_names(["a.example"]);
-    let migration = Migration::with_source_access(at.clone(), access(), at, access()).await?;
-    let _: u64 = migration.evicted().await?;
-    let (_, batches) = transfer::channel();
-    let _: (Written, u64) = transfer::write_and_check(&to, batches, true, |_: u64| {}).await?;
-    let url: redis::Url = from.parse()?;
-    let _: [bool; 3] = [redis::Url::is_meant(from), url.is_tls(), url.has_login()];
-    let source = redis::Source::open(&url, access()).await?;
-    let _: (Option<u64>, bool) = (source.keys(), source.is_cluster_node());
-    match source.copy(&to, true, |_: u64| {}).await {
-        Ok(redis::Report { written, evicted, left, .. }) => {
-            let _: (Written, u64) = (written, evicted);
-            Ok(redis::Left::lines(&left))
-        }
-        Err(redis::CopyError::Source(Connection(text) | Refused(text))) => Ok(vec![text]),
-        Err(redis::CopyError::Source(NoLogin)) => Ok(Vec::new()),
-        Err(redis::CopyError::Store(error)) => Ok(vec![TransactionError::to_string(&error)]),
-        Err(other) => Err(other.into()),
-    }
-}
-
-async fn rebalance(cluster: Cluster, choice: usize) -> Vec<String> {
-    use rebalance::{Plan, Prefer, RebalanceError, Report};
-    let mut plan = Plan::default();
-    plan.clusters = vec![("a".to_owned(), cluster)];
-    plan.prefer = [Prefer::Neither, Prefer::Owner, Prefer::Misplaced][choice];
-    (plan.databases, plan.is_dry_run) = (vec![0_u8], true);
-    match plan.run(|_: &[u8]| 0_usize).await {
-        Ok(Report {
-            items,
-            moved,
-            resolved,
-            conflicts,
-            failed,
-            evicted,
-            misplaced,
-            problems,
-            ..
-        }) => {
-            let _: [u64; 6] = [items, resolved, conflicts, failed, evicted, misplaced];
-            let _: BTreeMap<(usize, usize), u64> = moved;
-            problems
-        }
-        Err(RebalanceError::Cluster { name, error }) => vec![name, Error::to_string(&error)],
-        Err(RebalanceError::SameCluster(one, other)) => vec![one, other],
-        Err(RebalanceError::NoCluster(name)) => vec![name],
-        Err(other) => vec![other.to_string()],
-    }
 }
