@@ -59,15 +59,13 @@ fn the_global_values_of_a_parent_chart_apply() {
 }
 
 #[test]
-fn only_several_hosts_with_a_recent_image_wait_for_the_majority() {
+fn only_several_hosts_wait_for_the_majority() {
     if !has(&["helm"], PLAY) {
         return;
     }
     for (values, hook, grace) in [
         ("replicaCount=3", "pre-stop, --delay=5s, --wait=86400s]", 86430),
-        ("image.tag=1.0.1,majorityWaitSeconds=2000000", "--wait=2000000s]", 2_000_030),
-        ("image.tag=1.0.0", "sleep: {seconds: 5}", 30),
-        ("image.tag=0.6.0", "sleep: {seconds: 5}", 30),
+        ("majorityWaitSeconds=2000000", "--wait=2000000s]", 2_000_030),
         ("architecture=standalone", "sleep: {seconds: 5}", 30),
     ] {
         let grace = format!("\n      terminationGracePeriodSeconds: {grace}\n");

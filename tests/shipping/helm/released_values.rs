@@ -13,7 +13,7 @@ use yaml_rust2::{Yaml, YamlEmitter, YamlLoader};
 use super::{CHART, PLAY};
 
 /// The directory of each released chart, oldest first. `None` if the git history is missing.
-pub(super) fn released_charts() -> Option<Vec<PathBuf>> {
+fn released_charts() -> Option<Vec<PathBuf>> {
     let sources: Option<Vec<_>> = releases::ALL.iter().map(|release| release.source()).collect();
     let charts = sources?.into_iter().map(|source| source.join(CHART));
     let charts = Vec::from_iter(charts.filter(|chart| chart.exists()));

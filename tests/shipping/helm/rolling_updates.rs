@@ -12,7 +12,6 @@ use super::CHART;
 use super::cluster::{Cluster, SETTLES_WITHIN, with_cluster};
 use super::kubelet::IPV4;
 use super::play::{expect_everywhere, while_counting};
-use super::released_values::released_charts;
 
 /// Longer than any of the timers after which a hook lets its pod stop.
 const HOLD_FOR: Duration = Duration::from_secs(15);
@@ -109,34 +108,25 @@ fn an_update_of_rendered_manifests_keeps_the_majority_while_the_first_pod_is_dow
 }
 
 #[test]
-fn each_released_chart_upgrades_with_reused_values_once_its_majority_is_safe() {
-    let Some(charts) = released_charts() else { return };
-    for released in charts {
-        with_cluster(IPV4, |cluster| {
-            cluster.run(&format!("helm install store {} -f values.yaml", released.display()));
+fn last_released_chart_upgrades_with_reused_values_and_keeps_the_majority() {
+    let Some(released) = support::releases::LAST.source().map(|source| source.join(CHART)) else {
+        return;
+    };
+    with_cluster(IPV4, |cluster| {
+        cluster.run(&format!("helm install store {} -f values.yaml", released.display()));
+        cluster.wait_for_rollout();
+        cluster.wait_until_well(3);
+        while_counting(cluster, || {
+            take_down(cluster, "store-0");
+            cluster
+                .run(&format!("helm upgrade store {CHART} --reuse-values --set maxmemory=100mb"));
+            expect_held(cluster, "store-2", 6379, &cluster.password());
+            uncordon(cluster);
             cluster.wait_for_rollout();
             cluster.wait_until_well(3);
-            let upgrade =
-                format!("helm upgrade store {CHART} --reuse-values --set maxmemory=100mb");
-            let has_hook = cluster.run("helm get manifest store").out.contains("pre-stop");
-            while_counting(cluster, || {
-                take_down(cluster, "store-0");
-                if has_hook {
-                    cluster.run(&upgrade);
-                    expect_held(cluster, "store-2", 6379, &cluster.password());
-                    uncordon(cluster);
-                } else {
-                    cluster.shell(&upgrade).expect(1).complains("store-0 is not ready");
-                    uncordon(cluster);
-                    cluster.wait_for_rollout();
-                    cluster.run(&upgrade);
-                }
-                cluster.wait_for_rollout();
-                cluster.wait_until_well(3);
-            });
-            expect_everywhere(cluster, "CONFIG GET maxmemory", "[maxmemory, 104857600]");
         });
-    }
+        expect_everywhere(cluster, "CONFIG GET maxmemory", "[maxmemory, 104857600]");
+    });
 }
 
 #[test]

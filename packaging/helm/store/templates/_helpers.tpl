@@ -128,13 +128,9 @@ and its subdirectory `shard-N` for the others.
 {{ eq .Values.architecture "standalone" | ternary 1 .Values.replicaCount }}
 {{- end }}
 
-{{/*
-How long a deleted pod may wait for the majority, in seconds. It is 0 for a single host, and for an
-image of release 1.0.0 or earlier, which lacks `store pre-stop`.
-*/}}
+{{/* How long a deleted pod may wait for the majority, in seconds. It is 0 for a single host. */}}
 {{- define "store.majorityWait" -}}
-{{- $isOldImage := regexMatch `^v?(0\.\d+\.\d+|1\.0\.0)$` (.Values.image.tag | default "") }}
-{{- or $isOldImage (eq (include "store.hosts" .) "1") | ternary 0 (int .Values.majorityWaitSeconds) }}
+{{- eq (include "store.hosts" .) "1" | ternary 0 (int .Values.majorityWaitSeconds) }}
 {{- end }}
 
 {{/* What follows a service's name in DNS. */}}

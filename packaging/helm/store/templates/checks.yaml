@@ -74,25 +74,3 @@ and no other one is, those that stay are a majority by themselves.
 {{- end }}
 {{- end }}
 {{- end }}
-
-{{- /*
-Pods of release 1.0.0 or earlier lack the preStop hook that waits for the majority. Kubernetes deletes
-a pod once those with higher numbers are ready, so only those with lower numbers can be down then.
-*/}}
-{{- if and .Values.majorityWaitSeconds (gt $hosts 1) }}
-{{- $down := list }}
-{{- range $number := min $hosts $before | int | until }}
-{{- $podName := printf "%s-%d" $name $number }}
-{{- $pod := lookup "v1" "Pod" $.Release.Namespace $podName }}
-{{- if or (not (include "store.isReady" $pod)) (dig "metadata" "deletionTimestamp" "" $pod) }}
-{{- $down = append $down $podName }}
-{{- else if ge (len $down) (div $hosts 2) }}
-{{- range $pod.spec.containers }}
-{{- if and (eq .name "store") (not (dig "lifecycle" "preStop" "exec" "" .)) }}
-{{- fail (printf "%s is not ready, so replacing %s would stop the majority. Upgrade once all pods are ready. If the upgrade itself is the repair, accept an outage with --set majorityWaitSeconds=0, and restore that value afterwards" (first $down) $podName) }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- end }}
