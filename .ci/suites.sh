@@ -9,8 +9,8 @@ long_faults=(
     long_absence:: other_hosts:: regions:: relays:: rivals:: slow:: slow_network:: soak::
 )
 
-# .ci/run runs these, except their submodules `older_releases`.
-compatibility=(released_api:: released_data:: released_lines:: rolling_upgrade::)
+# .ci/run runs these.
+compatibility=(released_api:: released_data:: released_scripts:: rolling_upgrade::)
 
 # .ci/run also runs these, which cover S3 and OTLP. Only the shipped programs have those features.
 features=(restores:: spans::)

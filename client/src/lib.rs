@@ -19,7 +19,6 @@
 //! - [`mod@bench`] benchmarks a server.
 //! - [`lbs`], [`values`] and [`output`] are shared with the `store` command. They parse addresses
 //!   and durations, and end a command when its output pipe is closed.
-//! - [`v0`] provides this crate's API as it was in release b67f1a9.
 //!
 //! # Examples
 //!
@@ -56,11 +55,6 @@ mod cli;
 pub mod migration;
 #[cfg(feature = "cli")]
 pub mod transfer;
-#[cfg(feature = "cli")]
-#[deprecated(
-    note = "use the names at the root of the crate: docs/reference/compatibility.md maps them"
-)]
-pub mod v0;
 
 pub use client_core::api::cluster::{Cluster, Outcome};
 pub use client_core::api::lock::{Lock, LockOptions};
@@ -79,5 +73,3 @@ pub use model::operation::{Delta, StoreVerb};
 pub use cli::{Console, closed_pipe as output, command_line, lbs, run, values};
 #[cfg(feature = "cli")]
 pub use client_core::bench;
-#[expect(deprecated, reason = "programs for release b67f1a9 use it")]
-pub use client_core::error::Role;

@@ -59,8 +59,6 @@ pub struct Batch {
     pub ids: WriteIds,
     /// How long the batch has waited behind other batches that were read at the same time.
     pub waited: Duration,
-    /// Whether a server that is not the leader must fail the batch instead of forwarding it.
-    pub must_not_forward: bool,
     /// Set while the batch travels from a load balancer to a single-member server in the same
     /// process, until the server accepts it. If the batch is dropped in that time, it is [given
     /// back](Batch::defer_all).
@@ -257,7 +255,6 @@ impl Batch {
             bytes,
             ids: WriteIds::default(),
             waited: Duration::ZERO,
-            must_not_forward: false,
             is_direct: false,
             needs_one_frame: false,
             waits_for_disk: true,

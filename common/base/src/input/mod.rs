@@ -6,7 +6,6 @@
 
 mod address;
 pub mod cluster_file;
-pub mod command_line;
 pub mod expiry;
 pub mod text_file;
 

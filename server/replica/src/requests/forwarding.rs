@@ -99,9 +99,6 @@ impl Forwarding {
     /// Sends a batch to the leader, unless no leader is known or the batch came from a peer.
     pub(super) fn forward(&mut self, now: Now, local: &LocalState, mut job: Box<Job>) {
         let Some(leader) = local.node.leader() else { return self.retry(now, local, job) };
-        if job.batch.must_not_forward {
-            return job.abandon(Refusal::NoLeader);
-        }
         // Wait until the leader's version is known. Encoding for an older version would cause the
         // batch's newer commands to be refused.
         let Some(version) = local.versions.common_version(leader) else {

@@ -229,13 +229,8 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
         ..Line::default()
     };
     match &command.action {
-        Action::Write(operation) => operation_line(line, command.stamp(), operation),
-        Action::Format0(operation) => {
-            // The format 0 release also printed the flags and the deadline for appends and
-            // prepends.
-            let line = operation_line(line, command.stamp(), operation);
-            let flags = operation.store().map(|store| store.flags);
-            Line { flags, deadline_ms: flags.and(line.deadline_ms.or(Some(0))), ..line }
+        Action::Write(operation) | Action::Format0(operation) => {
+            operation_line(line, command.stamp(), operation)
         }
         Action::Effects(effects) => Line {
             op: Some("transaction"),
@@ -372,13 +367,8 @@ fn operation_line<'a>(
     }
 }
 
-/// Decodes a member's info. The incarnation is duplicated as `run`, its name in release b67f1a9.
 fn decode_member_info(bytes: &[u8]) -> Value {
-    let mut info: Value = serde_json::from_slice(bytes).unwrap_or_default();
-    if let Some(incarnation) = info.get("incarnation").filter(|it| !it.is_null()).cloned() {
-        info["run"] = incarnation;
-    }
-    info
+    serde_json::from_slice(bytes).unwrap_or_default()
 }
 
 fn members(membership: &Membership) -> Vec<Member> {
