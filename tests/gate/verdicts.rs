@@ -201,15 +201,13 @@ fn faults_and_real_clients_get_the_release_build() {
     let Some(gate) = Gate::new() else { return };
     let kinds = ["--test faults -- ", "--test shipping -- ", "clients/run", "benches/run outages"];
     let check = ("FAULT", "[[ $STORE_PROGRAMS == */target/release ]]");
-    for script in SCRIPTS {
-        let played = gate.steps(script);
-        let steps =
-            Vec::from_iter(played.lines().filter(|step| kinds.iter().any(|it| step.contains(it))));
-        assert!(!steps.is_empty(), "{played}");
-        for step in steps {
-            let run = gate.run(script, &[("STEP", step), check]);
-            assert!(run.is_green && run.times(step) == 1, "{run:#?}");
-        }
+    let played = gate.steps("release");
+    let steps =
+        Vec::from_iter(played.lines().filter(|step| kinds.iter().any(|it| step.contains(it))));
+    assert!(!steps.is_empty(), "{played}");
+    for step in steps {
+        let run = gate.run("release", &[("STEP", step), check]);
+        assert!(run.is_green && run.times(step) == 1, "{run:#?}");
     }
 }
 

@@ -37,7 +37,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// The rounds that each writer must finish after a step of the upgrade.
 const ROUNDS_PER_STEP: u64 = 3;
 
-/// The gate runs this test first, so that no other one waits for the build.
+/// `.ci/release` runs this test first, so that no other one waits for the build.
 #[test]
 fn last_release_builds() {
     let Some(old) = last_programs() else { return };

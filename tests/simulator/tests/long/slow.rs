@@ -2,7 +2,7 @@
 
 use simulator::{Bug, Options, Slow, on_a_runner};
 
-/// The gate plays all kinds, with `--all-slow`.
+/// `.ci/release` plays all kinds, with `--all-slow`.
 #[test]
 fn slow_leader_disk_does_not_delay_clients() {
     let slow = Some("leader-disk".parse().unwrap());
