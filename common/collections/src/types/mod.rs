@@ -6,22 +6,26 @@ mod hash;
 mod hashed;
 mod integers;
 mod list;
+mod pager;
 mod set;
 mod sorted_set;
 mod stream;
 mod string;
+mod table;
 
 use crate::collection::Collection;
 
 pub use element::Element;
 pub use hash::{FieldDeadlines, Hash, HashBuilder};
 pub use list::{End, List};
+pub use pager::{PageCursor, PageSink, read_page};
 pub use set::Set;
 pub use sorted_set::{Scored, SortedSet};
 pub use stream::{
     Consumer, Group, Idempotency, Pending, Receipt, Stream, StreamEntry, StreamId, StreamPart,
 };
 pub use string::{CHUNK_BYTES, Chunks, StringView};
+pub use table::ItemType;
 
 /// A typed view of a collection. A collection with no entries is treated as nonexistent.
 pub trait CollectionType: Sized {

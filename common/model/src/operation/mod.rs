@@ -50,7 +50,6 @@ mod item;
 mod message;
 mod meta;
 mod outcome;
-mod pager;
 mod refresh;
 mod session;
 mod store;
@@ -82,7 +81,6 @@ pub use item::{
 pub use message::{Audience, Message, Messages, Omission, TopicKind};
 pub use meta::{Meta, Plain, Terms};
 pub use outcome::Outcome;
-pub use pager::{PageCursor, PageSink, read_page};
 pub use refresh::Refresh;
 pub use session::OpenSession;
 pub use store::{Store, StoreVerb};

@@ -29,6 +29,7 @@ mod delivery_order;
 mod groups;
 mod id;
 mod log;
+mod pages;
 mod producers;
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,7 @@ use producers::RECEIPTS;
 pub use groups::{Consumer, Group, Pending};
 pub use id::StreamId;
 pub use log::{Stream, StreamEntry};
+pub(super) use pages::read_stream_page;
 pub use producers::{Idempotency, Receipt};
 
 /// One decoded entry of a stream's underlying collection.

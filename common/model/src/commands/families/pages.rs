@@ -20,14 +20,14 @@
 //! | | at the end: `past`, last id, highest deleted id, entries added |
 
 use bytes::Bytes;
-use collections::types::{Element, Idempotency, Receipt};
+use collections::types::{Element, Idempotency, PageCursor, PageSink, Receipt, read_page};
 
 use crate::commands::arguments::count_at_least;
 use crate::commands::double;
 use crate::commands::draft::{CommandResult, Draft, Reply, WRONG_TYPE};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{INTERNAL, ONE_KEY, Spec};
-use crate::operation::{ItemType, PageCursor, PageSink, read_page};
+use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::read("item.page", -3, ONE_KEY, page).with(INTERNAL)];
 

@@ -9,11 +9,11 @@
 //! as a consumer's group.
 
 use model::collections::types::{
-    CollectionType, Consumer, Element, FieldDeadlines, Group, Hash, Pending, Set, SortedSet,
-    Stream, StreamId, StreamPart,
+    CollectionType, Consumer, Element, FieldDeadlines, Group, Hash, PageCursor, Pending, Set,
+    SortedSet, Stream, StreamId, StreamPart, read_page,
 };
 use model::collections::{Collection, Entries, Entry, Splice};
-use model::operation::{Db, ItemType, PageCursor, Stamp, read_page};
+use model::operation::{Db, ItemType, Stamp};
 use model::transaction::{Base, Spliced};
 
 /// A printable part of a collection. Deadlines are in Unix milliseconds.

@@ -3,17 +3,11 @@
 //! [`read_page`] passes elements to a [`PageSink`] until the sink is full, and returns the
 //! [`PageCursor`] at which the next page starts.
 
-use collections::Collection;
-use collections::packing::{put_number, take_number};
-use collections::types::{
-    CollectionType, Element, Group, Hash, List, Pending, Set, SortedSet, Stream, StreamId,
-};
-
-use super::item::ItemType;
-
-/// The cost of skipping a group or consumer, as the number of bytes that could be copied in the
-/// same time.
-const SKIP_BYTES: usize = 8;
+use super::stream::read_stream_page;
+use super::table::ItemType;
+use super::{CollectionType, Element, Hash, List, Set, SortedSet, Stream, StreamId};
+use crate::collection::Collection;
+use crate::packing::{put_number, take_number};
 
 /// The position at which a page starts. Only streams use sections and IDs.
 #[derive(Clone, Copy, Default, Debug)]
@@ -21,16 +15,17 @@ pub struct PageCursor {
     /// Section 0 holds a stream's entries. Each group then has two sections: one for the group and
     /// its consumers, and one for its pending entries. The last section holds the receipts of
     /// idempotent producers.
-    section: u64,
+    pub(super) section: u64,
     /// The rank of the next element, a hash's scan cursor, or the position among a group's
     /// consumers or among the receipts.
-    position: u64,
+    pub(super) position: u64,
     /// The ID of the next stream entry or pending entry.
-    id: StreamId,
+    pub(super) id: StreamId,
 }
 
 impl PageCursor {
-    pub(crate) fn decode(mut bytes: &[u8]) -> Option<PageCursor> {
+    /// Decodes a cursor that a client has sent back, or returns `None` if it is malformed.
+    pub fn decode(mut bytes: &[u8]) -> Option<PageCursor> {
         let [section, at, ms, sequence] = [(); 4].map(|()| take_number(&mut bytes));
         Some(PageCursor {
             section: section?,
@@ -39,7 +34,8 @@ impl PageCursor {
         })
     }
 
-    pub(crate) fn encode(self) -> Vec<u8> {
+    /// Encodes the cursor for a client.
+    pub fn encode(self) -> Vec<u8> {
         let mut bytes = Vec::new();
         for number in [self.section, self.position, self.id.ms, self.id.sequence] {
             put_number(number, &mut bytes);
@@ -47,7 +43,7 @@ impl PageCursor {
         bytes
     }
 
-    fn rank(self) -> usize {
+    pub(super) fn rank(self) -> usize {
         self.position.try_into().unwrap_or(usize::MAX)
     }
 }
@@ -81,7 +77,7 @@ impl<E, F: FnMut(Element<'_>) -> Result<(), E>> PageSink for F {
 }
 
 /// The cursor of the next page, or `None` at the end of the collection.
-type PageResult<S> = Result<Option<PageCursor>, <S as PageSink>::Error>;
+pub(super) type PageResult<S> = Result<Option<PageCursor>, <S as PageSink>::Error>;
 
 /// Passes a collection's elements to `sink`, starting at the cursor `from` and skipping those that
 /// have expired by `clock_ms`. Returns the cursor of the next page, if any.
@@ -127,7 +123,7 @@ pub fn read_page<S: PageSink>(
 
 /// Pages through elements that have a rank, such as those of a list. `elements` must start at the
 /// cursor's rank.
-fn read_ranked_page<'v, S: PageSink>(
+pub(super) fn read_ranked_page<'v, S: PageSink>(
     sink: &mut S,
     elements: impl Iterator<Item = Element<'v>>,
     from: PageCursor,
@@ -157,108 +153,4 @@ fn read_hash_page<S: PageSink>(sink: &mut S, hash: &Hash, mut from: PageCursor) 
         from.position = next;
     }
     Ok(Some(from))
-}
-
-/// Pages through a stream's sections in order: its entries, its groups, and its receipts.
-fn read_stream_page<S: PageSink>(sink: &mut S, stream: &Stream, from: PageCursor) -> PageResult<S> {
-    for entry in stream.range(from.id..=StreamId::MAX).take_while(|_| from.section == 0) {
-        if sink.is_full() {
-            return Ok(Some(PageCursor { id: entry.id, ..from }));
-        }
-        sink.push(Element::Entry(entry.id, &Vec::from_iter(entry.fields().map(<[_; 2]>::from))))?;
-    }
-
-    // Resume in the cursor's own section, start later sections from their beginning, and skip
-    // earlier ones.
-    let cursor_for = |section| match section == from.section {
-        true => from,
-        false => PageCursor { section, ..PageCursor::default() },
-    };
-    for ((name, group), section) in stream.groups().zip((1..).step_by(2)) {
-        sink.spend(SKIP_BYTES)?;
-        let mut next = None;
-        if section >= from.section {
-            next = read_group_page(sink, stream, (name, &group), cursor_for(section))?;
-        }
-        if next.is_none() && section + 1 >= from.section {
-            next = read_pending_page(sink, stream, (name, &group), cursor_for(section + 1))?;
-        }
-        if next.is_some() {
-            return Ok(next);
-        }
-    }
-
-    let from = cursor_for(1 + 2 * stream.groups().len() as u64);
-    let receipts = stream.receipts(from.rank()).map(Element::Receipt);
-    if let Some(next) = read_ranked_page(sink, receipts, from)? {
-        return Ok(Some(next));
-    }
-
-    // The last page ends with the stream's counters.
-    if let Some(state) = stream.idempotency() {
-        sink.push(Element::Idempotency(state))?;
-    }
-    sink.push(Element::Past {
-        last_id: stream.last_id(),
-        entries_added: stream.entries_added(),
-        max_deleted_id: stream.max_deleted_id(),
-    })?;
-    Ok(None)
-}
-
-/// Pages through a group and its consumers. Position 0 is the group itself.
-fn read_group_page<S: PageSink>(
-    sink: &mut S,
-    stream: &Stream,
-    (name, group): (&[u8], &Group),
-    from: PageCursor,
-) -> PageResult<S> {
-    if sink.is_full() {
-        return Ok(Some(from));
-    }
-    if from.position == 0 {
-        sink.push(Element::Group {
-            name,
-            last_id: group.last_id,
-            entries_read: group.entries_read,
-        })?;
-    }
-    for ((consumer_name, consumer), position) in stream.consumers(group).zip(1..) {
-        if position < from.position {
-            sink.spend(SKIP_BYTES)?;
-        } else if sink.is_full() {
-            return Ok(Some(PageCursor { position, ..from }));
-        } else {
-            sink.push(Element::Consumer {
-                group: name,
-                name: consumer_name,
-                seen_ms: consumer.seen_ms,
-                active_ms: consumer.active_ms,
-            })?;
-        }
-    }
-    Ok(None)
-}
-
-/// Pages through a group's pending entries, which were delivered but not acknowledged.
-fn read_pending_page<S: PageSink>(
-    sink: &mut S,
-    stream: &Stream,
-    (name, group): (&[u8], &Group),
-    from: PageCursor,
-) -> PageResult<S> {
-    for pending in stream.pending_range(group, None, from.id..=StreamId::MAX) {
-        if sink.is_full() {
-            return Ok(Some(PageCursor { id: pending.id, ..from }));
-        }
-        let Pending { id, delivered_ms, deliveries, .. } = pending;
-        sink.push(match pending.release_order() {
-            Some(order) => Element::Released { group: name, id, deliveries, order },
-            None => {
-                let consumer = stream.owner(group, &pending);
-                Element::Pending { group: name, consumer, id, delivered_ms, deliveries }
-            }
-        })?;
-    }
-    Ok(None)
 }
