@@ -22,19 +22,6 @@ use super::text::{ItemLine, display_bytes};
 use crate::transfer::lines::Line;
 use crate::transfer::{Contents, DumpedElement, PART_BYTES, Page};
 
-/// Returns the command that counts a type's elements, and the singular and plural noun for those
-/// elements.
-fn length_command_and_nouns(item_type: ItemType) -> (&'static str, &'static str, &'static str) {
-    match item_type {
-        ItemType::String => ("strlen", "byte", "bytes"),
-        ItemType::Hash => ("hlen", "field", "fields"),
-        ItemType::List => ("llen", "element", "elements"),
-        ItemType::Set => ("scard", "member", "members"),
-        ItemType::SortedSet => ("zcard", "member", "members"),
-        ItemType::Stream => ("xlen", "entry", "entries"),
-    }
-}
-
 /// Prints collections for `get`.
 pub(super) struct Printer<'a, 'c> {
     pub(super) json: bool,
@@ -74,7 +61,7 @@ impl Printer<'_, '_> {
         item_type: ItemType,
     ) -> Result<(), Stop> {
         // Read the length and the first page in one transaction, so that they agree.
-        let length = Op::command([length_command_and_nouns(item_type).0.as_bytes(), key]);
+        let length = Op::command([item_type.info().length_command.as_bytes(), key]);
         let first = Page::request(key, PART_BYTES, None);
         let mut results = database.run(database.begin().then([length, first])).await?.results;
         let mut output = results.swap_remove(1);
@@ -142,7 +129,7 @@ impl Printer<'_, '_> {
         length: i64,
     ) -> io::Result<()> {
         let token = if self.with_tokens { format!(" {token}") } else { String::new() };
-        let (_, one, several) = length_command_and_nouns(item_type);
+        let [one, several] = item_type.info().nouns;
         let type_name = item_type.name();
         let noun = if length == 1 { one } else { several };
         writeln!(

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::LazyLock;
 
+use model::collections::types::Paging;
 use model::operation::ItemType;
 
 use super::element::DumpedElement;
@@ -38,7 +39,10 @@ pub(super) struct Digest {
 impl Digest {
     pub(super) fn add_element(&mut self, item_type: ItemType, element: &DumpedElement) {
         match element {
-            _ if item_type == ItemType::List => self.add(("list", self.count, element)),
+            // Members without scores that are read by rank form a sequence, whose order matters.
+            DumpedElement::Member(_) if matches!(item_type.info().paging, Paging::Ranks(..)) => {
+                self.add(("list", self.count, element));
+            }
             DumpedElement::Member(_) | DumpedElement::Entry(_) | DumpedElement::Field(.., None) => {
                 self.add(element);
             }

@@ -294,14 +294,7 @@ pub(super) fn begin(key: &[u8], item_type: ItemType) -> Vec<Op> {
 
 /// Returns the operations that add `elements` to the collection under `key`.
 pub(super) fn add(key: &[u8], item_type: ItemType, elements: &[DumpedElement]) -> Vec<Op> {
-    let name = match item_type {
-        ItemType::Hash => Some("hset"),
-        ItemType::List => Some("rpush"),
-        ItemType::Set => Some("sadd"),
-        ItemType::SortedSet => Some("zadd"),
-        ItemType::String | ItemType::Stream => None,
-    };
-    let bulk_insert = name.map(|name| {
+    let bulk_insert = item_type.info().add_command.map(|name| {
         let mut args = vec![name.as_bytes(), key];
         for element in elements {
             if let DumpedElement::Scored(_, score) = element {

@@ -26,7 +26,8 @@
 //! `docs/reference/commands.md` lists all members.
 
 use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fmt;
 use std::io::{self, Write};
 
 use base::input::expiry::FIRST_UNIX_TIME;
@@ -34,8 +35,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use client_core::api::meta::check_any_key;
 use client_core::api::transaction::Content;
+use model::collections::types::ElementKind;
 use model::operation::ItemType;
-use serde::{Deserialize, Serialize};
+use serde::de::{self, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::element::{
     Consumer, DumpedElement, Group, Idempotency, Pending, Receipt, StreamEntry, StreamMetadata,
@@ -44,8 +47,7 @@ use super::record::{Contents, Entry, ExtendedItem, Part, Record};
 use super::text::{Pairs, Text};
 
 /// The JSON members of one line.
-#[derive(Serialize, Deserialize, Default)]
-#[serde(deny_unknown_fields)]
+#[derive(Serialize, Default)]
 pub(crate) struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     db: Option<u8>,
@@ -61,29 +63,12 @@ pub(crate) struct Line<'a> {
     value: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    hash: Option<Pairs<Text>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    hash_base64: Option<Pairs<Text>>,
+    /// A valid line has at most one.
+    #[serde(flatten)]
+    collections: BTreeMap<Holder, Elements>,
     #[serde(skip_serializing_if = "Option::is_none")]
     field_expires_ms: Option<Pairs<u64>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    list: Option<Vec<Text>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    list_base64: Option<Vec<Text>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    set: Option<Vec<Text>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    set_base64: Option<Vec<Text>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zset: Option<Pairs<Score>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zset_base64: Option<Pairs<Score>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    stream: Option<Stream>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    stream_base64: Option<Stream>,
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     flags: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     expires: Option<u64>,
@@ -123,7 +108,7 @@ impl<'a> Line<'a> {
     ) -> Self {
         let (key, key_base64) = text_or_base64(key);
         let mut line = Line::of_contents(page);
-        for stream in [&mut line.stream, &mut line.stream_base64].into_iter().flatten() {
+        if let Some(Elements::Stream(stream)) = line.collections.values_mut().next() {
             stream.entries.get_or_insert_default();
         }
         Line { key, key_base64, part, cas, field_expires_ms: None, ..line }
@@ -138,67 +123,55 @@ impl<'a> Line<'a> {
         line
     }
 
-    fn set_elements(&mut self, item_type: ItemType, elements: Vec<DumpedElement>) {
-        fn either<T>(is_base64: bool, member: T) -> (Option<T>, Option<T>) {
-            if is_base64 { (None, Some(member)) } else { (Some(member), None) }
+    /// Adds a collection. If any name or value is not UTF-8, all of them are encoded in base64.
+    fn set_elements(&mut self, item_type: ItemType, mut elements: Vec<DumpedElement>) {
+        let is_base64 =
+            elements.iter().flat_map(DumpedElement::texts).any(|it| str::from_utf8(it).is_err());
+        if is_base64 {
+            for text in elements.iter_mut().flat_map(DumpedElement::texts_mut) {
+                text.0 = STANDARD.encode(&text.0).into_bytes();
+            }
         }
-        let GroupedElements { is_base64, members, scores, fields, expiries, stream } =
-            GroupedElements::of(elements);
-        self.field_expires_ms = (!expiries.is_empty()).then_some(Pairs(expiries));
-        match item_type {
-            ItemType::String => {}
-            ItemType::Hash => (self.hash, self.hash_base64) = either(is_base64, Pairs(fields)),
-            ItemType::List => (self.list, self.list_base64) = either(is_base64, members),
-            ItemType::Set => (self.set, self.set_base64) = either(is_base64, members),
-            ItemType::SortedSet => (self.zset, self.zset_base64) = either(is_base64, Pairs(scores)),
-            ItemType::Stream => (self.stream, self.stream_base64) = either(is_base64, stream),
-        }
-    }
-
-    /// Returns the names of the members that hold contents. A valid line has exactly one.
-    fn content_members(&self) -> impl Iterator<Item = &'static str> + use<> {
-        let members = [
-            ("value", self.value.is_some()),
-            ("value_base64", self.value_base64.is_some()),
-            ("hash", self.hash.is_some()),
-            ("hash_base64", self.hash_base64.is_some()),
-            ("list", self.list.is_some()),
-            ("list_base64", self.list_base64.is_some()),
-            ("set", self.set.is_some()),
-            ("set_base64", self.set_base64.is_some()),
-            ("zset", self.zset.is_some()),
-            ("zset_base64", self.zset_base64.is_some()),
-            ("stream", self.stream.is_some()),
-            ("stream_base64", self.stream_base64.is_some()),
-        ];
-        members.into_iter().filter_map(|(name, is_there)| is_there.then_some(name))
+        let mut all = GroupedElements::default();
+        elements.into_iter().for_each(|element| all.push(element));
+        self.field_expires_ms = (!all.expiries.is_empty()).then_some(Pairs(all.expiries));
+        let elements = match item_type.info().elements {
+            ElementKind::Member => Elements::Members(all.members),
+            ElementKind::Scored => Elements::Scores(Pairs(all.scores)),
+            ElementKind::Field => Elements::Fields(Pairs(all.fields)),
+            ElementKind::Stream => Elements::Stream(all.stream),
+        };
+        self.collections.insert(Holder { item_type, is_base64 }, elements);
     }
 
     /// Validates the line's value or collection and converts it, decoding base64 if necessary.
-    fn into_contents(self) -> Result<Contents, String> {
-        let mut holders = self.content_members();
-        let holder = holders.next().unwrap_or_default();
-        if let Some(other) = holders.next() {
+    fn into_contents(mut self) -> Result<Contents, String> {
+        let values = [(self.value.is_some(), false), (self.value_base64.is_some(), true)];
+        let values = values.into_iter().filter(|(is_there, _)| *is_there);
+        let mut holders = values
+            .map(|(_, is_base64)| Holder { item_type: ItemType::String, is_base64 })
+            .chain(self.collections.keys().copied());
+        if let (Some(holder), Some(other)) = (holders.next(), holders.next()) {
             return Err(format!("there are both `{holder}` and `{other}`"));
         }
-        let (item_type, mut elements) = if let Some(fields) = self.hash.or(self.hash_base64) {
-            (ItemType::Hash, hash_elements(fields, self.field_expires_ms)?)
-        } else if self.field_expires_ms.is_some() {
-            return Err("only a hash has `field_expires_ms`".into());
-        } else if let Some(members) = self.list.or(self.list_base64) {
-            (ItemType::List, member_elements(members))
-        } else if let Some(members) = self.set.or(self.set_base64) {
-            (ItemType::Set, member_elements(members))
-        } else if let Some(scores) = self.zset.or(self.zset_base64) {
-            (ItemType::SortedSet, sorted_set_elements(scores))
-        } else if let Some(stream) = self.stream.or(self.stream_base64) {
-            (ItemType::Stream, stream_elements(stream)?)
-        } else {
-            return decode_member(self.value, self.value_base64, "value").map(Contents::String);
+        let (holder, mut elements) = match self.collections.pop_first() {
+            Some((it, Elements::Fields(all))) => (it, hash_elements(all, self.field_expires_ms)?),
+            _ if self.field_expires_ms.is_some() => {
+                return Err("only a hash has `field_expires_ms`".into());
+            }
+            Some((it, Elements::Members(all))) => {
+                (it, all.into_iter().map(DumpedElement::Member).collect())
+            }
+            Some((it, Elements::Scores(all))) => (it, scored_elements(all)),
+            Some((it, Elements::Stream(stream))) => (it, stream_elements(*stream)?),
+            None => {
+                return decode_member(self.value, self.value_base64, "value").map(Contents::String);
+            }
         };
-        if holder.ends_with("_base64") {
+        if holder.is_base64 {
             decode_collection(&mut elements).map_err(|error| format!("{holder}: {error}"))?;
         }
+        let item_type = holder.item_type;
         match item_type {
             ItemType::Hash if elements.is_empty() => Err("a hash needs a field".into()),
             ItemType::Hash => Ok(Contents::Collection(item_type, elements)),
@@ -218,10 +191,6 @@ impl<'a> Line<'a> {
             }
             _ => Err("`part` must be a number from 1 to `parts`".into()),
         }
-    }
-
-    fn is_string(&self) -> bool {
-        self.content_members().all(|name| name.starts_with("value"))
     }
 
     /// Creates a line for a key that has no item.
@@ -278,8 +247,111 @@ impl<'a> Line<'a> {
     fn is_entry(&self) -> bool {
         let has_more = self.expires_ms.or(self.part).or(self.parts).is_some()
             || self.field_expires_ms.is_some();
-        self.is_string() && self.db.unwrap_or(0) == 0 && !has_more
+        self.collections.is_empty() && self.db.unwrap_or(0) == 0 && !has_more
     }
+}
+
+impl<'de> Deserialize<'de> for Line<'_> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Line::default())
+    }
+}
+
+/// Fills in an empty line. `flatten` cannot derive this, because it would accept unknown members.
+impl<'de> Visitor<'de> for Line<'_> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("struct Line")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        let mut seen = Vec::new();
+        while let Some(name) = map.next_key::<String>()? {
+            match &*name {
+                _ if seen.contains(&name) => {
+                    return Err(de::Error::custom(format!("duplicate field `{name}`")));
+                }
+                "db" => self.db = map.next_value()?,
+                "key" => self.key = map.next_value()?,
+                "key_base64" => self.key_base64 = map.next_value()?,
+                "part" => self.part = map.next_value()?,
+                "parts" => self.parts = map.next_value()?,
+                "value" => self.value = map.next_value()?,
+                "value_base64" => self.value_base64 = map.next_value()?,
+                "field_expires_ms" => self.field_expires_ms = map.next_value()?,
+                "flags" => self.flags = map.next_value()?,
+                "expires" => self.expires = map.next_value()?,
+                "expires_ms" => self.expires_ms = map.next_value()?,
+                "cas" => self.cas = map.next_value()?,
+                _ => {
+                    let holder = Holder::named(&name).map_err(de::Error::custom)?;
+                    let elements = match holder.item_type.info().elements {
+                        ElementKind::Member => {
+                            map.next_value::<Option<_>>()?.map(Elements::Members)
+                        }
+                        ElementKind::Scored => map.next_value::<Option<_>>()?.map(Elements::Scores),
+                        ElementKind::Field => map.next_value::<Option<_>>()?.map(Elements::Fields),
+                        ElementKind::Stream => map.next_value::<Option<_>>()?.map(Elements::Stream),
+                    };
+                    self.collections.extend(elements.map(|elements| (holder, elements)));
+                }
+            }
+            seen.push(name);
+        }
+        Ok(self)
+    }
+}
+
+/// The name of a JSON member that holds an item's contents, such as `list` or `list_base64`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Holder {
+    item_type: ItemType,
+    is_base64: bool,
+}
+
+impl Holder {
+    /// Parses the name of a collection's member. The error lists all members of a line.
+    fn named(name: &str) -> Result<Holder, String> {
+        let (type_name, is_base64) =
+            name.strip_suffix("_base64").map_or((name, false), |it| (it, true));
+        let item_type = ItemType::named(type_name.as_bytes()).filter(|it| *it != ItemType::String);
+        item_type.map(|item_type| Holder { item_type, is_base64 }).ok_or_else(|| {
+            let members = |item_type: ItemType| {
+                let [text, base64] = [false, true].map(|is_base64| Holder { item_type, is_base64 });
+                let more = if item_type == ItemType::Hash { " `field_expires_ms`," } else { "" };
+                format!("`{text}`, `{base64}`,{more}")
+            };
+            format!(
+                "unknown field `{name}`, expected one of `db`, `key`, `key_base64`, `part`, \
+                 `parts`, {} `flags`, `expires`, `expires_ms`, `cas`",
+                ItemType::ALL.map(members).join(" ")
+            )
+        })
+    }
+}
+
+impl fmt::Display for Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = if self.item_type == ItemType::String { "value" } else { self.item_type.name() };
+        write!(f, "{name}{}", if self.is_base64 { "_base64" } else { "" })
+    }
+}
+
+impl Serialize for Holder {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+/// The JSON form of each [`ElementKind`].
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Elements {
+    Members(Vec<Text>),
+    Scores(Pairs<Score>),
+    Fields(Pairs<Text>),
+    Stream(Box<Stream>),
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes it so")]
@@ -407,7 +479,7 @@ pub(crate) fn parse_record(line: &[u8], number: u64) -> Result<Record, String> {
     })
 }
 
-/// A sorted set's score. Dumps write scores as strings, because JSON has no infinity and JSON
+/// A score. Dumps write scores as strings, because JSON has no infinity and JSON
 /// parsers round numbers.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged, expecting = "a score must be a number or a string")]
@@ -442,29 +514,14 @@ struct Stream {
 /// A collection's elements, grouped by kind. Only the fields for one collection type are filled.
 #[derive(Default)]
 struct GroupedElements {
-    is_base64: bool,
     members: Vec<Text>,
     scores: Vec<(Text, Score)>,
     fields: Vec<(Text, Text)>,
     expiries: Vec<(Text, u64)>,
-    stream: Stream,
+    stream: Box<Stream>,
 }
 
 impl GroupedElements {
-    /// Groups the elements. If any name or value is not UTF-8, all of them are encoded in base64.
-    fn of(mut elements: Vec<DumpedElement>) -> GroupedElements {
-        let is_base64 =
-            elements.iter().flat_map(DumpedElement::texts).any(|it| str::from_utf8(it).is_err());
-        if is_base64 {
-            for text in elements.iter_mut().flat_map(DumpedElement::texts_mut) {
-                text.0 = STANDARD.encode(&text.0).into_bytes();
-            }
-        }
-        let mut sorted = GroupedElements { is_base64, ..GroupedElements::default() };
-        elements.into_iter().for_each(|element| sorted.push(element));
-        sorted
-    }
-
     fn push(&mut self, element: DumpedElement) {
         match element {
             DumpedElement::Member(member) => self.members.push(member),
@@ -496,11 +553,7 @@ fn decode_collection(elements: &mut [DumpedElement]) -> Result<(), base64::Decod
     Ok(())
 }
 
-fn member_elements(members: Vec<Text>) -> Vec<DumpedElement> {
-    members.into_iter().map(DumpedElement::Member).collect()
-}
-
-fn sorted_set_elements(scores: Pairs<Score>) -> Vec<DumpedElement> {
+fn scored_elements(scores: Pairs<Score>) -> Vec<DumpedElement> {
     let element = |(member, score)| match score {
         Score::Text(score) => DumpedElement::Scored(member, score),
         Score::Number(score) => DumpedElement::Scored(member, score.to_string()),
@@ -612,6 +665,9 @@ mod tests {
             (r#""hash_base64":{"?":""}"#, "hash_base64: Invalid"),
             (r#""hash":{"a":""},"value":"""#, "both `value` and `hash`"),
             (r#""list":["a"],"set":["a"]"#, "both `list` and `set`"),
+            (r#""list":["a"],"list":["b"]"#, "duplicate field `list` (column 30)"),
+            (r#""list":null"#, "there is no `value`"),
+            (r#""string":"a""#, "`hash_base64`, `field_expires_ms`, `list`, `list_base64`, `set`,"),
             (r#""list":[]"#, "a list needs an element"),
             (r#""set":["a"],"flags":1"#, "only strings and hashes"),
             (r#""zset":{"a":null}"#, "a score must be"),

@@ -8,6 +8,7 @@ use base::os::time::unix_ms;
 use client_core::api::cluster::Cluster;
 use client_core::api::transaction::{Op, Output, Reply, Transaction, TransactionError};
 use model::collections::Entries;
+use model::collections::types::ElementKind;
 use model::operation::ItemType;
 
 use super::assemble::{CompleteItem, ItemBuilder, PART_BYTES, Purpose, STRING_PART_BYTES};
@@ -69,8 +70,7 @@ impl Page {
         let read = |mut parts: Vec<Reply>| {
             let next = parts.drain(parts.len().min(5)..).next().and_then(text).map(|it| it.0);
             let [name, value, flags, token, expires_ms] = parts.try_into().ok()?;
-            let name = text(name)?;
-            let item_type = ItemType::ALL.into_iter().find(|it| it.name().as_bytes() == &*name)?;
+            let item_type = ItemType::named(&text(name)?)?;
             let Reply::Integer(token) = token else { return None };
             let head = ExtendedItem {
                 flags: number(&flags)?.try_into().ok()?,
@@ -283,10 +283,10 @@ fn decode_element(item_type: ItemType, parts: Reply) -> Option<DumpedElement> {
     let mut texts = parts.into_iter().filter_map(text);
     let word = |text: Option<Text>| String::from_utf8(text?.0).ok();
     let first = texts.next()?;
-    Some(match (item_type, &*first) {
-        (ItemType::List | ItemType::Set, _) => DumpedElement::Member(first),
-        (ItemType::SortedSet, _) => DumpedElement::Scored(first, word(texts.next())?),
-        (ItemType::Hash, _) => DumpedElement::Field(first, texts.next()?, nth(0)),
+    Some(match (item_type.info().elements, &*first) {
+        (ElementKind::Member, _) => DumpedElement::Member(first),
+        (ElementKind::Scored, _) => DumpedElement::Scored(first, word(texts.next())?),
+        (ElementKind::Field, _) => DumpedElement::Field(first, texts.next()?, nth(0)),
         (_, b"entry") => {
             DumpedElement::Entry(StreamEntry { id: word(texts.next())?, fields: Pairs::of(texts) })
         }

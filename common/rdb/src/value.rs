@@ -5,6 +5,8 @@
 
 use std::io::BufRead;
 
+use collections::types::ItemType;
+
 use crate::error::{Error, Result, require};
 use crate::input::{Input, ValueReader};
 use crate::packed::Packing::{Intset, Listpack, Ziplist};
@@ -76,16 +78,17 @@ pub(crate) fn read_type(
     dialect: Dialect,
     input: &mut Input<impl BufRead>,
 ) -> Result<(ValueType, Layout)> {
-    use ValueType::{Hash, List, Other, Set, SortedSet, Stream};
-    let expiring_set = || Other("set with expiring members".to_owned());
-    Ok(match (code, dialect) {
-        (0, _) => (ValueType::String, Layout::String),
+    use ItemType::{Hash, List, Set, SortedSet, Stream};
+    const EXPIRING_SET: &str = "set with expiring members";
+    let other = |name: &str, layout| Ok((ValueType::Other(name.to_owned()), layout));
+    let (item_type, layout) = match (code, dialect) {
+        (0, _) => (ItemType::String, Layout::String),
         (1, _) => (List, Layout::Rows(Row::Member)),
         (2, _) => (Set, Layout::Rows(Row::Member)),
         (3, _) => (SortedSet, Layout::Rows(Row::TextScore)),
         (4, _) => (Hash, Layout::Rows(Row::Field)),
         (5, _) => (SortedSet, Layout::Rows(Row::BinaryScore)),
-        (7, _) => (Other(module_name(input.number()?)), Layout::Module),
+        (7, _) => return other(&module_name(input.number()?), Layout::Module),
         (10, _) => (List, Layout::Packed(Ziplist, Row::Member)),
         (11, _) => (Set, Layout::Packed(Intset, Row::Member)),
         (12, _) => (SortedSet, Layout::Packed(Ziplist, Row::TextScore)),
@@ -99,25 +102,26 @@ pub(crate) fn read_type(
         (20, _) => (Set, Layout::Packed(Listpack, Row::Member)),
         (21, _) => (Stream, Layout::Stream(3)),
         (22, Dialect::Valkey) => (Hash, Layout::Rows(Row::ValkeyField)),
-        (23, Dialect::Valkey) => (Other("pathhash".to_owned()), Layout::PathHash),
+        (23, Dialect::Valkey) => return other("pathhash", Layout::PathHash),
         (24, Dialect::Redis) => (Hash, Layout::Rows(Row::RedisField)),
         (25, Dialect::Redis) => (Hash, Layout::Packed(Listpack, Row::RedisField)),
         (26, Dialect::Redis) => (Stream, Layout::Stream(4)),
         (27, Dialect::Redis) => (Stream, Layout::Stream(5)),
-        (28, Dialect::Redis) => (Other("array".to_owned()), Layout::Array),
+        (28, Dialect::Redis) => return other("array", Layout::Array),
         (29, Dialect::Redis) => (Hash, Layout::TemplatePacked(Names::Included)),
         (30, Dialect::Redis) => (Hash, Layout::TemplatePacked(Names::Shared)),
         (31, Dialect::Redis) => (Hash, Layout::TemplateRows(Names::Included)),
         (32, Dialect::Redis) => (Hash, Layout::TemplateRows(Names::Shared)),
-        (33, Dialect::Redis) => (ValueType::String, Layout::Bitmap),
+        (33, Dialect::Redis) => (ItemType::String, Layout::Bitmap),
         (34, Dialect::Redis) => match input.time()? {
             Some(0) => (Set, Layout::SetWithoutExpiry),
-            _ => (expiring_set(), Layout::PackedExpiringSet),
+            _ => return other(EXPIRING_SET, Layout::PackedExpiringSet),
         },
-        (35, Dialect::Redis) => input.time().map(|_| (expiring_set(), Layout::ExpiringSet))?,
-        (36, Dialect::Redis) => (Other("gcra".to_owned()), Layout::RateLimiter),
+        (35, Dialect::Redis) => return input.time().and(other(EXPIRING_SET, Layout::ExpiringSet)),
+        (36, Dialect::Redis) => return other("gcra", Layout::RateLimiter),
         _ => return Err(Error::Unsupported(format!("damage, or a value with the code {code}"))),
-    })
+    };
+    Ok((ValueType::Known(item_type), layout))
 }
 
 /// Decodes the name from a module type's id, which consists of nine 6-bit characters followed by a

@@ -1,26 +1,16 @@
 //! The visitor interface through which values are delivered.
 
 pub use collections::types::Element;
+use collections::types::ItemType;
 
 use crate::error::Error;
 
-/// The type of a value, regardless of its encoding. Each variant describes the elements that a
-/// visitor receives.
+/// The type of a value, regardless of its encoding.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ValueType {
-    /// One [`Element::Member`]. A native bitmap of Redis counts as a string with the same bits.
-    String,
-    /// An [`Element::Member`] for each element.
-    List,
-    /// An [`Element::Member`] for each member.
-    Set,
-    /// An [`Element::Scored`] for each member.
-    SortedSet,
-    /// An [`Element::Field`] for each field.
-    Hash,
-    /// The entries, then each group with its consumers and their pending entries, then any
-    /// state of idempotent producers, and finally an `Element::Past`.
-    Stream,
+    /// A type whose row describes the elements that a visitor receives. A native bitmap of Redis
+    /// counts as a string with the same bits.
+    Known(ItemType),
     /// A type that the store does not support, usually with the name that `TYPE` reports. It has
     /// no elements.
     Other(String),

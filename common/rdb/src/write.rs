@@ -9,7 +9,8 @@ use std::fmt;
 use std::io::{self, BufWriter, Error, Result, Sink, Write};
 use std::str::FromStr;
 
-use collections::types::{Hash, List, Set, SortedSet, Stream, StringView};
+use collections::Collection;
+use collections::types::{Element, Hash, ItemType, PageCursor, StringView, TypedCollection};
 
 use crate::checksum::crc64;
 use crate::lzf::Compressor;
@@ -297,25 +298,17 @@ impl FromStr for Format {
 pub enum Value<'a> {
     /// A string.
     String(StringView<'a>),
-    /// A list.
-    List(List),
-    /// A set.
-    Set(Set),
-    /// A sorted set.
-    SortedSet(SortedSet),
-    /// A hash.
-    Hash {
-        /// The fields and their values.
-        hash: Hash,
-        /// How far the fields' stored expiry times are ahead of the Unix times that Redis expects.
-        /// The writer subtracts it.
-        ahead_ms: u64,
-    },
-    /// A stream.
-    Stream(Stream),
+    /// A collection, and how far the stored expiry times of its elements are ahead of the Unix
+    /// times that Redis expects, in milliseconds. The writer subtracts that difference.
+    Collection(Box<TypedCollection>, u64),
 }
 
 impl Value<'_> {
+    /// Wraps a collection, omitting the elements whose deadlines are at or before `passed_ms`.
+    pub fn of(item_type: ItemType, collection: Collection, passed_ms: u64, ahead_ms: u64) -> Self {
+        Value::Collection(TypedCollection::of(item_type, collection, passed_ms).into(), ahead_ms)
+    }
+
     /// Serializes the value as `DUMP` does.
     pub fn payload(&self) -> Vec<u8> {
         /// Space for the type code, a length, the version and the checksum.
@@ -327,42 +320,41 @@ impl Value<'_> {
     }
 
     fn write(&self, key: Option<&[u8]>, out: &mut Output<impl Write>) -> Result<()> {
-        // A string must be contiguous to be compressed. Otherwise it is written part by part.
-        if let Value::String(string) = self
-            && out.compressor.is_some()
-            && string.len() <= MAX_COMPRESSED_BYTES
-        {
-            out.begin((0, REDIS_5), key)?;
-            return out.text(&string.full_slice());
-        }
-        let mut begin = |code, count| {
-            out.begin((code, REDIS_5), key)?;
-            out.count(count)
-        };
         match self {
             Value::String(string) => {
-                begin(0, string.len())?;
+                out.begin((ItemType::String.info().rdb_code, REDIS_5), key)?;
+                // A string must be contiguous to be compressed. Otherwise it is written in parts.
+                if out.compressor.is_some() && string.len() <= MAX_COMPRESSED_BYTES {
+                    return out.text(&string.full_slice());
+                }
+                out.count(string.len())?;
                 string.parts(0..string.len()).try_for_each(|part| out.raw(part))
             }
-            Value::List(list) => {
-                begin(1, list.len())?;
-                list.range(0..list.len()).try_for_each(|element| out.text(element))
-            }
-            Value::Set(set) => {
-                begin(2, set.len())?;
-                set.members().try_for_each(|member| out.text(member))
-            }
-            Value::SortedSet(set) => {
-                begin(5, set.len())?;
-                set.members().try_for_each(|(member, score)| {
-                    out.text(member)?;
-                    out.raw(&score.to_le_bytes())
-                })
-            }
-            Value::Hash { hash, ahead_ms } => write_hash(hash, *ahead_ms, key, out),
-            Value::Stream(stream) => write_stream(stream, key, out),
+            Value::Collection(collection, ahead_ms) => match &**collection {
+                TypedCollection::Hash(hash) => write_hash(hash, *ahead_ms, key, out),
+                TypedCollection::Stream(stream) => write_stream(stream, key, out),
+                other => write_rows(other, key, out),
+            },
         }
     }
+}
+
+/// Writes a collection as a count followed by its members, each with its score if it has one.
+fn write_rows(
+    collection: &TypedCollection,
+    key: Option<&[u8]>,
+    out: &mut Output<impl Write>,
+) -> Result<()> {
+    out.begin((collection.item_type().info().rdb_code, REDIS_5), key)?;
+    out.count(collection.length())?;
+    let mut write_row = |element: Element<'_>| match element {
+        Element::Member(member) => out.text(member),
+        Element::Scored(member, score) => {
+            out.text(member).and_then(|()| out.raw(&score.to_le_bytes()))
+        }
+        other => unreachable!("{other:?} needs a writer of its own"),
+    };
+    collection.read_page(PageCursor::default(), &mut write_row).map(drop)
 }
 
 fn write_hash(
@@ -377,7 +369,7 @@ fn write_hash(
 
     // Choose the type code. A hash needs a newer encoding only if some field has a TTL.
     match (earliest_ms, out.format) {
-        (None, _) => out.begin((4, REDIS_5), key)?,
+        (None, _) => out.begin((ItemType::Hash.info().rdb_code, REDIS_5), key)?,
         (Some(_), Format::Valkey) => out.begin((22, VALKEY_9), key)?,
         (Some(_), Format::Redis | Format::Redis74 | Format::Redis86 | Format::Redis88) => {
             out.begin((24, REDIS_7_4), key)?;

@@ -4,7 +4,7 @@
 use std::io::{Result, Write};
 use std::ops::RangeInclusive;
 
-use collections::types::{Group, Idempotency, Stream, StreamEntry, StreamId};
+use collections::types::{Group, Idempotency, ItemType, Stream, StreamEntry, StreamId};
 
 use crate::packed::Listpack;
 use crate::stream::{COMMON_NAMES, estimate_entries_read};
@@ -12,7 +12,8 @@ use crate::write::{Format, Output, REDIS_5, REDIS_7_0, REDIS_7_2, REDIS_8_6, RED
 
 /// The type code of each version of the stream encoding, and the RDB version that introduced it.
 const CODES: [(u8, u16); 5] =
-    [(15, REDIS_5), (19, REDIS_7_0), (21, REDIS_7_2), (26, REDIS_8_6), (27, REDIS_8_8)];
+    [(FIRST_CODE, REDIS_5), (19, REDIS_7_0), (21, REDIS_7_2), (26, REDIS_8_6), (27, REDIS_8_8)];
+const FIRST_CODE: u8 = ItemType::Stream.info().rdb_code;
 
 /// A stream node is closed once it has reached this many entries or bytes, as with Redis's
 /// defaults. Its last entry may take it past the byte limit.

@@ -16,6 +16,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use model::collections::types::{ElementKind, Paging, StreamId};
 use model::operation::ItemType;
 use model::transaction::{Builder, Reply};
 use serde_json::{Value, json};
@@ -38,18 +39,7 @@ const SHOWN_FIELDS: usize = 50;
 
 /// Returns the collection type with this name, or `None` for strings and unknown names.
 pub(super) fn parse_collection_type(name: &[u8]) -> Option<ItemType> {
-    ItemType::ALL.into_iter().find(|it| *it != ItemType::String && it.name().as_bytes() == name)
-}
-
-fn length_command(item_type: ItemType) -> &'static [u8] {
-    match item_type {
-        ItemType::String => b"strlen",
-        ItemType::Hash => b"hlen",
-        ItemType::List => b"llen",
-        ItemType::Set => b"scard",
-        ItemType::SortedSet => b"zcard",
-        ItemType::Stream => b"xlen",
-    }
+    ItemType::named(name).filter(|it| *it != ItemType::String)
 }
 
 /// Adds a `length` field to each row whose `type` is a collection type, unless the item's type has
@@ -65,7 +55,7 @@ pub(super) async fn add_lengths(
         if let Some(item_type) =
             row["type"].as_str().and_then(|name| parse_collection_type(name.as_bytes()))
         {
-            commands.then(&[length_command(item_type), key]);
+            commands.then(&[item_type.info().length_command.as_bytes(), key]);
             collection_rows.push(row);
         }
     }
@@ -102,10 +92,8 @@ impl<'a> PageStart<'a> {
             return Ok(PageStart::FIRST);
         }
         let (at, skip) = rest.split_once('+').unwrap_or((rest, "0"));
-        let is_valid = match at.split_once('-').filter(|_| item_type == ItemType::Stream) {
-            Some((ms, sequence)) => ms.parse::<u64>().and(sequence.parse::<u64>()).is_ok(),
-            None => at.parse::<i64>().is_ok_and(|at| at >= 0),
-        };
+        let is_id = item_type == ItemType::Stream && StreamId::parse(at).is_some();
+        let is_valid = is_id || at.parse::<i64>().is_ok_and(|at| at >= 0);
         let skip = skip.parse().ok().filter(|_| is_valid).ok_or_else(malformed)?;
         Ok(PageStart { at, skip })
     }
@@ -144,7 +132,8 @@ impl CollectionView<'_> {
     ) -> Result<Value, ApiError> {
         let mut start =
             cursor.map_or(Ok(PageStart::FIRST), |it| PageStart::of(self.item_type, it))?;
-        let length = self.number(&[length_command(self.item_type), self.key]).await?;
+        let length_command = self.item_type.info().length_command;
+        let length = self.number(&[length_command.as_bytes(), self.key]).await?;
         let bytes = match packed.len() {
             0 => self.number(&[b"memory", b"usage", self.key]).await?,
             bytes => bytes,
@@ -201,15 +190,13 @@ impl CollectionView<'_> {
         let [scan_count, range_count, last] = numbers.each_ref().map(String::as_bytes);
         let key = self.key;
         let at = start.at.as_bytes();
-        let args: &[&[u8]] = match self.item_type {
-            ItemType::String => return Ok(Page::default()),
-            ItemType::List => &[b"lrange", key, at, last],
-            ItemType::SortedSet => &[b"zrange", key, at, last, b"withscores"],
-            ItemType::Set => &[b"sscan", key, at, b"count", scan_count],
-            ItemType::Hash => &[b"hscan", key, at, b"count", scan_count],
-            ItemType::Stream => &[b"xrange", key, at, b"+", b"count", range_count],
+        let args = match self.item_type.info().paging {
+            Paging::Offsets => return Ok(Page::default()),
+            Paging::Ranks(name, options) => [&[name.as_bytes(), key, at, last], options].concat(),
+            Paging::Cursor { scan, .. } => vec![scan.as_bytes(), key, at, b"count", scan_count],
+            Paging::Ids => vec![b"xrange", key, at, b"+", b"count", range_count],
         };
-        let reply = call(self.node, self.db, args).await?;
+        let reply = call(self.node, self.db, &args).await?;
         let mut page = page_of(self.item_type, &reply, start, count).ok_or_else(unexpected)?;
         self.add_field_ttls(&mut page).await?;
         Ok(page)
@@ -241,10 +228,10 @@ impl CollectionView<'_> {
 fn page_of(item_type: ItemType, reply: &Reply, start: PageStart<'_>, count: usize) -> Option<Page> {
     let parts = as_array(reply)?;
     // The number of replies per element: two for a field and its value, or a member and its score.
-    let width = 1 + usize::from(matches!(item_type, ItemType::Hash | ItemType::SortedSet));
-    match item_type {
-        ItemType::String => None,
-        ItemType::List | ItemType::SortedSet => {
+    let width = 1 + usize::from(item_type.info().elements != ElementKind::Member);
+    match item_type.info().paging {
+        Paging::Offsets => None,
+        Paging::Ranks(..) => {
             let ranked = |(rank, parts): (usize, &[Reply])| {
                 let mut element = value(&parts[0])?;
                 element["rank"] = rank.into();
@@ -257,7 +244,7 @@ fn page_of(item_type: ItemType, reply: &Reply, start: PageStart<'_>, count: usiz
             let next = (parts.len() > count * width).then(|| (start.rank() + count).to_string());
             Some(Page { elements: elements.collect::<Option<_>>()?, next, ..Page::default() })
         }
-        ItemType::Set | ItemType::Hash => {
+        Paging::Cursor { .. } => {
             let [cursor, found] = parts else { return None };
             let found = as_array(found)?.chunks(width).skip(start.skip);
             // If the scan returned more than a page, the next page repeats it and skips further.
@@ -275,7 +262,7 @@ fn page_of(item_type: ItemType, reply: &Reply, start: PageStart<'_>, count: usiz
             let field_names = field_names.collect();
             Some(Page { elements: found.map(element).collect::<Option<_>>()?, next, field_names })
         }
-        ItemType::Stream => {
+        Paging::Ids => {
             let mut elements = parts.iter().map(entry).collect::<Option<Vec<_>>>()?;
             let next =
                 elements.get(count).and_then(|entry| entry["id"].as_str()).map(str::to_owned);
@@ -333,6 +320,15 @@ mod tests {
             ["", "7", "list:", "list:-1", "list:5-1", "list:1+x", "list:9223372036854775808"]
         {
             assert!(PageStart::of(ItemType::List, cursor).is_err(), "{cursor}");
+        }
+    }
+
+    #[test]
+    fn browser_has_a_table_for_every_collection_type() {
+        for item_type in &ItemType::ALL[1..] {
+            let [one, many] = item_type.info().nouns;
+            let row = format!("  {}: {{ one: {one:?}, many: {many:?},", item_type.name());
+            assert!(include_str!("../../assets/elements.js").contains(&row), "{row}");
         }
     }
 

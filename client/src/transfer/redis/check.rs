@@ -76,10 +76,9 @@ impl Survey {
     }
 
     fn add(&mut self, CompleteItem { last: item, bytes, .. }: &CompleteItem) {
-        let is_of = |wanted| item.contents.item_type() == wanted;
+        let item_type = item.contents.item_type();
         self.items += 1;
-        // A large sorted set stores each member in two indexes.
-        let stored_bytes = *bytes << u8::from(is_of(ItemType::SortedSet));
+        let stored_bytes = bytes * item_type.info().tree_copies;
         self.bytes += item_bytes(item.key.len() + stored_bytes, true);
         // An item that outgrows a spool's memory buffer needs a temporary file. Use half the
         // buffer's size as the threshold, because the encoded item is larger than its elements'
@@ -92,7 +91,7 @@ impl Survey {
             [_, greatest] if item.key > *greatest => greatest.clone_from(&item.key),
             _ => {}
         }
-        if is_of(ItemType::Stream) && item.key.starts_with(CHANGES_PREFIX) {
+        if item_type == ItemType::Stream && item.key.starts_with(CHANGES_PREFIX) {
             self.reserved = Some(describe_key(item.db, &item.key));
         }
     }

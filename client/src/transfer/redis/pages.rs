@@ -7,7 +7,7 @@
 
 use base::os::time::unix_ms;
 use client_core::error::Error;
-use model::collections::types::StreamId;
+use model::collections::types::{Paging, StreamId};
 use model::operation::ItemType;
 
 use super::link::{Link, Reply, SourceError};
@@ -36,15 +36,13 @@ pub(super) const MEMBER_EXPIRY_COMMAND: &str = "SPEXPIRETIME";
 pub(super) fn single_page_command(
     item_type: ItemType,
     length: usize,
-) -> Option<(&'static str, &'static [&'static [u8]])> {
-    match item_type {
-        ItemType::String if length <= STRING_PART_BYTES => Some(("GET", &[])),
+) -> Option<(&'static str, Vec<&'static [u8]>)> {
+    match item_type.info().paging {
+        Paging::Offsets if length <= STRING_PART_BYTES => Some(("GET", Vec::new())),
         _ if length > PASS_PAGE_SIZES[0] => None,
-        ItemType::Hash => Some(("HGETALL", &[])),
-        ItemType::List => Some(("LRANGE", &[b"0", b"-1"])),
-        ItemType::Set => Some(("SMEMBERS", &[])),
-        ItemType::SortedSet => Some(("ZRANGE", &[b"0", b"-1", b"WITHSCORES"])),
-        ItemType::String | ItemType::Stream => None,
+        Paging::Ranks(name, options) => Some((name, [&[&b"0"[..], b"-1"], options].concat())),
+        Paging::Cursor { all, .. } => Some((all, Vec::new())),
+        Paging::Offsets | Paging::Ids => None,
     }
 }
 
@@ -175,13 +173,11 @@ impl<'p, 'a> Pass<'p, 'a> {
     }
 
     async fn run(&mut self) -> Result<(), Stop> {
-        match self.pages.item_type {
-            ItemType::List => self.by_ranks("LRANGE", &[]).await,
-            ItemType::SortedSet => self.by_ranks("ZRANGE", &[b"WITHSCORES"]).await,
-            ItemType::Set => self.by_cursor("SSCAN").await,
-            ItemType::Stream => self.stream().await,
-            ItemType::Hash => self.by_cursor("HSCAN").await,
-            ItemType::String => self.string().await,
+        match self.pages.item_type.info().paging {
+            Paging::Offsets => self.string().await,
+            Paging::Ranks(name, options) => self.by_ranks(name, options).await,
+            Paging::Cursor { scan, .. } => self.by_cursor(scan).await,
+            Paging::Ids => self.stream().await,
         }
     }
 
@@ -339,12 +335,7 @@ impl<'p, 'a> Pass<'p, 'a> {
     /// Adds a page of elements that have ids. Returns the id at which the next page starts, if
     /// there may be one.
     fn add_stream_page(&mut self, page: Vec<DumpedElement>) -> Result<Option<Vec<u8>>, Stop> {
-        let after = |id: &str| {
-            let (ms, sequence) = id.split_once('-')?;
-            let next =
-                StreamId { ms: ms.parse().ok()?, sequence: sequence.parse().ok()? }.next()?;
-            Some(next.to_string().into_bytes())
-        };
+        let after = |id: &str| Some(StreamId::parse(id)?.next()?.to_string().into_bytes());
         let next = match page.last() {
             Some(DumpedElement::Entry(entry)) => after(&entry.id),
             Some(DumpedElement::Pending(pending)) => after(&pending.id),

@@ -96,19 +96,6 @@ struct KeyToRead {
     length: usize,
 }
 
-impl KeyToRead {
-    fn length_command(&self) -> &'static str {
-        match self.item_type {
-            ItemType::String => "STRLEN",
-            ItemType::Hash => "HLEN",
-            ItemType::List => "LLEN",
-            ItemType::Set => "SCARD",
-            ItemType::SortedSet => "ZCARD",
-            ItemType::Stream => "XLEN",
-        }
-    }
-}
-
 impl Reader {
     /// Creates a reader for the database `only`, or for all databases that have keys.
     pub(super) async fn new(link: Link, only_db: Option<u8>) -> Result<Self, SourceError> {
@@ -276,7 +263,7 @@ impl Reader {
             other => return Err(other.unexpected("DUMP")),
         };
         let payload = Payload::open(&bytes).ok_or_else(|| Reply::Nil.unexpected("DUMP"))?;
-        if payload.value_type().ok() != Some(ValueType::String) {
+        if payload.value_type().ok() != Some(ValueType::Known(ItemType::String)) {
             return self.skip(Stop::Skipped(SkipReason::Changed), &wanted);
         }
         let mut gathered = ItemBuilder::new(ItemType::String, out.purpose);
@@ -312,7 +299,7 @@ impl Reader {
                 Reply::Bytes(item_type) => item_type,
                 other => return Err(other.unexpected("TYPE")),
             };
-            match ItemType::ALL.into_iter().find(|known| known.name().as_bytes() == item_type) {
+            match ItemType::named(&item_type) {
                 None if item_type == b"none" => {}
                 None if item_type == b"bitmap" && key.len() <= MAX_LONG_KEY_BYTES => {
                     bitmaps.push(key);
@@ -329,7 +316,9 @@ impl Reader {
 
     /// Looks up the items' lengths and skips strings that are too large.
     async fn with_lengths(&mut self, all: Vec<KeyToRead>) -> Result<Vec<KeyToRead>, SourceError> {
-        all.iter().for_each(|it| self.link.push(&[it.length_command().as_bytes(), &it.key]));
+        all.iter().for_each(|it| {
+            self.link.push(&[it.item_type.info().length_command.as_bytes(), &it.key])
+        });
         self.link.send().await?;
         let mut fitting = Vec::with_capacity(all.len());
         for wanted in all {
@@ -343,7 +332,9 @@ impl Reader {
                     }
                     _ => self.skip(Stop::PageTooLarge, &wanted)?,
                 },
-                other => self.skip(Stop::of(other, wanted.length_command()), &wanted)?,
+                other => {
+                    self.skip(Stop::of(other, wanted.item_type.info().length_command), &wanted)?
+                }
             }
         }
         Ok(fitting)
@@ -366,7 +357,7 @@ impl Reader {
                 paged.push(wanted);
                 continue;
             };
-            self.link.push(&[&[name.as_bytes(), &wanted.key], rest].concat());
+            self.link.push(&[&[name.as_bytes(), &wanted.key], &rest[..]].concat());
             self.link.push(&[b"PTTL", &wanted.key]);
             pipelined.push((wanted, name));
         }

@@ -2,7 +2,7 @@
 //!
 //! The functions that return an `Option` return `None` if the reply has an unexpected shape.
 
-use model::collections::types::{Element, Idempotency, StreamId};
+use model::collections::types::{Element, ElementKind, Idempotency, StreamId};
 use model::operation::ItemType;
 use model::rdb::estimate_entries_read;
 
@@ -38,14 +38,14 @@ pub(super) fn values(parts: Vec<Reply>, command: &str) -> Result<Vec<Vec<u8>>, S
 /// Converts the values of a reply to the elements of a collection other than a stream.
 pub(super) fn elements(item_type: ItemType, values: Vec<Vec<u8>>) -> Vec<DumpedElement> {
     let texts = values.into_iter().map(Text);
-    let pair = |(first, second): (Text, Text)| match item_type {
-        ItemType::Hash => DumpedElement::Field(first, second, None),
-        _ => DumpedElement::Scored(first, String::from_utf8_lossy(&second).into_owned()),
+    let pair = match item_type.info().elements {
+        ElementKind::Field => |(name, value)| DumpedElement::Field(name, value, None),
+        ElementKind::Scored => |(member, score): (Text, Text)| {
+            DumpedElement::Scored(member, String::from_utf8_lossy(&score).into_owned())
+        },
+        _ => return texts.map(DumpedElement::Member).collect(),
     };
-    match item_type {
-        ItemType::Hash | ItemType::SortedSet => Pairs::of(texts).0.into_iter().map(pair).collect(),
-        _ => texts.map(DumpedElement::Member).collect(),
-    }
+    Pairs::of(texts).0.into_iter().map(pair).collect()
 }
 
 /// The reply to `XINFO STREAM FULL`.
@@ -101,11 +101,7 @@ fn entries_read(group: &[Reply], stream: &[Reply]) -> Option<u64> {
     if let Some(read) = find_field(group, "entries-read") {
         return number(read);
     }
-    let id = |reply: &Reply| {
-        let id = utf8_string(reply)?;
-        let (ms, sequence) = id.split_once('-')?;
-        Some(StreamId { ms: ms.parse().ok()?, sequence: sequence.parse().ok()? })
-    };
+    let id = |reply: &Reply| StreamId::parse(&utf8_string(reply)?);
     let first = as_array(find_field(stream, "entries")?)?.first();
     estimate_entries_read(
         number(find_field(stream, "length")?)?,

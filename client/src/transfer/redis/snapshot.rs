@@ -315,12 +315,7 @@ impl Loader {
         };
         let name = key.name.as_deref().unwrap_or(b"...");
         let item_type = match &key.value_type {
-            ValueType::String => ItemType::String,
-            ValueType::List => ItemType::List,
-            ValueType::Set => ItemType::Set,
-            ValueType::SortedSet => ItemType::SortedSet,
-            ValueType::Hash => ItemType::Hash,
-            ValueType::Stream => ItemType::Stream,
+            ValueType::Known(item_type) => *item_type,
             ValueType::Other(other) if self.skips_unsupported => {
                 skipped.insert(db, name, &lacks_type(other));
                 return None;

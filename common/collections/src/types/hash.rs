@@ -18,7 +18,8 @@
 
 use std::ops::Range;
 
-use super::{CollectionType, hashed};
+use super::pager::{PageCursor, PageResult, PageSink};
+use super::{CollectionType, Element, ItemType, hashed};
 use crate::collection::{Collection, Contents};
 use crate::entry::{Entries, Entry};
 use crate::journal::Journaled;
@@ -47,7 +48,7 @@ pub struct Hash {
 }
 
 impl CollectionType for Hash {
-    const CODE: u8 = 1;
+    const TYPE: ItemType = ItemType::Hash;
 
     fn of(entries: Collection) -> Self {
         Hash { entries, ..Hash::default() }
@@ -55,6 +56,29 @@ impl CollectionType for Hash {
 
     fn hide_expired(&mut self, clock_ms: u64) {
         self.clock_ms = clock_ms;
+    }
+
+    /// Pages with the scan cursor. A field's position cannot serve as the cursor, because positions
+    /// shift when a field expires. The reader would not notice the shift, since expiry does not
+    /// change the item's CAS token.
+    fn read_page<S: PageSink>(&self, mut from: PageCursor, sink: &mut S) -> PageResult<S> {
+        while !sink.is_full() {
+            sink.spend(self.lookup_cost())?;
+            let (fields, next) = self.page(from.position, 1);
+            for (field, value) in fields {
+                sink.push(Element::Field(field, value, self.deadline_ms(field)))?;
+            }
+            if next == 0 {
+                return Ok(None);
+            }
+            from.position = next;
+        }
+        Ok(Some(from))
+    }
+
+    fn decode_entry(entry: Entry<'_>) -> Option<Element<'_>> {
+        let is_field = entry.key.starts_with(&[FIELDS]);
+        is_field.then(|| Element::Field(hashed::member(entry.key), entry.value, None))
     }
 
     fn into_collection(self) -> Collection {
@@ -66,12 +90,6 @@ impl Hash {
     /// Keeps the hash packed at any size, for a cluster that still writes format 3.
     pub fn stay_packed(&mut self) {
         self.stays_packed = true;
-    }
-
-    /// Decodes an entry of a hash's tree into a field and its value. Returns `None` for entries
-    /// that are not fields.
-    pub fn decode_field(entry: Entry<'_>) -> Option<(&[u8], &[u8])> {
-        entry.key.starts_with(&[FIELDS]).then(|| (hashed::member(entry.key), entry.value))
     }
 
     /// Returns the number of fields that have not expired.

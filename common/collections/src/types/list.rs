@@ -7,7 +7,8 @@
 
 use std::ops::Range;
 
-use super::CollectionType;
+use super::pager::{PageCursor, PageResult, PageSink, read_ranked_page};
+use super::{CollectionType, Element, ItemType};
 use crate::collection::Collection;
 use crate::entry::Entry;
 use crate::tree::MAX_LEAF_BYTES;
@@ -28,10 +29,24 @@ pub struct List {
 }
 
 impl CollectionType for List {
-    const CODE: u8 = 2;
+    const TYPE: ItemType = ItemType::List;
 
     fn of(entries: Collection) -> Self {
         List { entries }
+    }
+
+    fn read_page<S: PageSink>(&self, from: PageCursor, sink: &mut S) -> PageResult<S> {
+        read_ranked_page(sink, self.range(from.rank()..self.len()).map(Element::Member), from)
+    }
+
+    fn add_element(&mut self, element: Element<'_>) -> bool {
+        let Element::Member(element) = element else { return false };
+        self.push(End::Right, &[element]);
+        true
+    }
+
+    fn decode_entry(entry: Entry<'_>) -> Option<Element<'_>> {
+        Some(Element::Member(entry.value))
     }
 
     fn into_collection(self) -> Collection {

@@ -1,12 +1,7 @@
-//! Iterates over the elements of a collection of any type, either all at once or in pages.
-//!
-//! [`read_page`] passes elements to a [`PageSink`] until the sink is full, and returns the
-//! [`PageCursor`] at which the next page starts.
+//! The cursor and the sink with which a collection of any type is read, at once or in pages.
 
-use super::stream::read_stream_page;
-use super::table::ItemType;
-use super::{CollectionType, Element, Hash, List, Set, SortedSet, Stream, StreamId};
-use crate::collection::Collection;
+use super::element::Element;
+use super::stream::StreamId;
 use crate::packing::{put_number, take_number};
 
 /// The position at which a page starts. Only streams use sections and IDs.
@@ -79,48 +74,6 @@ impl<E, F: FnMut(Element<'_>) -> Result<(), E>> PageSink for F {
 /// The cursor of the next page, or `None` at the end of the collection.
 pub(super) type PageResult<S> = Result<Option<PageCursor>, <S as PageSink>::Error>;
 
-/// Passes a collection's elements to `sink`, starting at the cursor `from` and skipping those that
-/// have expired by `clock_ms`. Returns the cursor of the next page, if any.
-///
-/// A stream yields its entries, then each group with its consumers and pending entries, then any
-/// state of idempotent producers, and finally an `Element::Past`.
-///
-/// # Errors
-/// Returns any error from the sink.
-pub fn read_page<S: PageSink>(
-    (item_type, collection): (ItemType, Collection),
-    clock_ms: u64,
-    from: PageCursor,
-    sink: &mut S,
-) -> PageResult<S> {
-    match item_type {
-        ItemType::String => Ok(None),
-        ItemType::Hash => {
-            let mut hash = Hash::of(collection);
-            hash.hide_expired(clock_ms);
-            read_hash_page(sink, &hash, from)
-        }
-        ItemType::List => {
-            let list = List::of(collection);
-            read_ranked_page(sink, list.range(from.rank()..list.len()).map(Element::Member), from)
-        }
-        ItemType::Set => {
-            let set = Set::of(collection);
-            read_ranked_page(sink, set.range(from.rank()..set.len()).map(Element::Member), from)
-        }
-        ItemType::SortedSet => {
-            let set = SortedSet::of(collection);
-            read_ranked_page(
-                sink,
-                set.range(from.rank()..set.len())
-                    .map(|(member, score)| Element::Scored(member, score)),
-                from,
-            )
-        }
-        ItemType::Stream => read_stream_page(sink, &Stream::of(collection), from),
-    }
-}
-
 /// Pages through elements that have a rank, such as those of a list. `elements` must start at the
 /// cursor's rank.
 pub(super) fn read_ranked_page<'v, S: PageSink>(
@@ -135,22 +88,4 @@ pub(super) fn read_ranked_page<'v, S: PageSink>(
         sink.push(element)?;
     }
     Ok(None)
-}
-
-/// Pages through a hash with its scan cursor. A field's position cannot serve as the cursor,
-/// because positions shift when a field expires. The reader would not notice the shift, since
-/// expiry does not change the item's CAS token.
-fn read_hash_page<S: PageSink>(sink: &mut S, hash: &Hash, mut from: PageCursor) -> PageResult<S> {
-    while !sink.is_full() {
-        sink.spend(hash.lookup_cost())?;
-        let (fields, next) = hash.page(from.position, 1);
-        for (field, value) in fields {
-            sink.push(Element::Field(field, value, hash.deadline_ms(field)))?;
-        }
-        if next == 0 {
-            return Ok(None);
-        }
-        from.position = next;
-    }
-    Ok(Some(from))
 }

@@ -18,7 +18,8 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 
 use super::integers::{Integers, parse_canonical_integer};
-use super::{CollectionType, hashed};
+use super::pager::{PageCursor, PageResult, PageSink, read_ranked_page};
+use super::{CollectionType, Element, ItemType, hashed};
 use crate::collection::{Collection, Contents, seek_cost};
 use crate::entry::{Entries, Entry};
 use crate::tree::MAX_LEAF_BYTES;
@@ -43,10 +44,22 @@ pub struct Set {
 }
 
 impl CollectionType for Set {
-    const CODE: u8 = 3;
+    const TYPE: ItemType = ItemType::Set;
 
     fn of(entries: Collection) -> Self {
         Set { texts: Set::is_integer_form(entries.packed().0).then(OnceLock::new), entries }
+    }
+
+    fn read_page<S: PageSink>(&self, from: PageCursor, sink: &mut S) -> PageResult<S> {
+        read_ranked_page(sink, self.range(from.rank()..self.len()).map(Element::Member), from)
+    }
+
+    fn add_element(&mut self, element: Element<'_>) -> bool {
+        matches!(element, Element::Member(member) if self.insert(member))
+    }
+
+    fn decode_entry(entry: Entry<'_>) -> Option<Element<'_>> {
+        Some(Element::Member(hashed::member(entry.key)))
     }
 
     fn into_collection(self) -> Collection {
@@ -138,11 +151,6 @@ impl Set {
                 members.iter().map_while(|member| parse_canonical_integer(member)).count();
             members[..integers].sort_by_cached_key(|member| parse_canonical_integer(member));
         }
-    }
-
-    /// Extracts the member from an entry of a set's tree.
-    pub fn decode_member(entry: Entry<'_>) -> &[u8] {
-        hashed::member(entry.key)
     }
 
     /// Returns the number of members.

@@ -33,8 +33,9 @@ use std::ops::Range;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use smallvec::SmallVec;
 
-use super::CollectionType;
 use super::hashed::{self, Key};
+use super::pager::{PageCursor, PageResult, PageSink, read_ranked_page};
+use super::{CollectionType, Element, ItemType};
 use crate::collection::{Collection, seek_cost};
 use crate::entry::{Entries, Entry};
 use crate::tree::MAX_LEAF_BYTES;
@@ -70,10 +71,23 @@ struct Found {
 }
 
 impl CollectionType for SortedSet {
-    const CODE: u8 = 4;
+    const TYPE: ItemType = ItemType::SortedSet;
 
     fn of(entries: Collection) -> Self {
         SortedSet { entries }
+    }
+
+    fn read_page<S: PageSink>(&self, from: PageCursor, sink: &mut S) -> PageResult<S> {
+        let members = self.range(from.rank()..self.len());
+        read_ranked_page(sink, members.map(|(member, score)| Element::Scored(member, score)), from)
+    }
+
+    fn add_element(&mut self, element: Element<'_>) -> bool {
+        matches!(element, Element::Scored(member, score) if self.insert(member, score).is_none())
+    }
+
+    fn decode_entry(entry: Entry<'_>) -> Option<Element<'_>> {
+        SortedSet::decode_member(entry).map(|(member, score)| Element::Scored(member, score))
     }
 
     fn into_collection(self) -> Collection {
@@ -110,7 +124,7 @@ impl SortedSet {
 
     /// Decodes an entry of a sorted set's tree, or returns `None` if it is not in the score
     /// section.
-    pub fn decode_member(entry: Entry<'_>) -> Option<Scored<'_>> {
+    fn decode_member(entry: Entry<'_>) -> Option<Scored<'_>> {
         let (score, member) =
             entry.key.strip_prefix(&[BY_SCORE])?.split_at_checked(ORDERED_BYTES)?;
         Some((member, decode_ordered(score)))

@@ -4,6 +4,8 @@
 //! `@write`, `@fast`, `@slow`, `@blocking` and `@admin` usually follow from the row's flags, so most
 //! rows name only the type of data that they work on. `labels::categories` combines the two.
 
+use crate::operation::ItemType;
+
 /// A set of categories, with one bit for each.
 pub(super) type Categories = u32;
 
@@ -35,15 +37,15 @@ pub(super) const NAMES: [&str; 21] = [
 pub(super) const KEYSPACE: Categories = 1 << 0;
 pub(super) const READ: Categories = 1 << 1;
 pub(super) const WRITE: Categories = 1 << 2;
-pub(super) const SET: Categories = 1 << 3;
-pub(super) const SORTED_SET: Categories = 1 << 4;
-pub(super) const LIST: Categories = 1 << 5;
-pub(super) const HASH: Categories = 1 << 6;
-pub(super) const STRING: Categories = 1 << 7;
+pub(super) const SET: Categories = of(ItemType::Set);
+pub(super) const SORTED_SET: Categories = of(ItemType::SortedSet);
+pub(super) const LIST: Categories = of(ItemType::List);
+pub(super) const HASH: Categories = of(ItemType::Hash);
+pub(super) const STRING: Categories = of(ItemType::String);
 pub(super) const BITMAP: Categories = 1 << 8;
 pub(super) const HYPERLOGLOG: Categories = 1 << 9;
 pub(super) const GEO: Categories = 1 << 10;
-pub(super) const STREAM: Categories = 1 << 11;
+pub(super) const STREAM: Categories = of(ItemType::Stream);
 pub(super) const PUBSUB: Categories = 1 << 12;
 pub(super) const ADMIN: Categories = 1 << 13;
 pub(super) const FAST: Categories = 1 << 14;
@@ -53,6 +55,15 @@ pub(super) const DANGEROUS: Categories = 1 << 17;
 pub(super) const CONNECTION: Categories = 1 << 18;
 pub(super) const TRANSACTION: Categories = 1 << 19;
 pub(super) const SCRIPTING: Categories = 1 << 20;
+
+/// Returns the category of a type's commands. A constant fails to compile if `NAMES` lacks it.
+pub(super) const fn of(item_type: ItemType) -> Categories {
+    let mut bit = 0;
+    while !NAMES[bit].eq_ignore_ascii_case(item_type.info().acl_category) {
+        bit += 1;
+    }
+    1 << bit
+}
 
 /// Returns the bit for a category such as `@read`, or 0 if the category is unknown.
 pub(super) fn named(name: &str) -> Categories {

@@ -9,7 +9,8 @@ use std::path::Path;
 
 use bytes::BytesMut;
 use cluster::ids::ClusterId;
-use model::commands::{libraries_in, rdb_value};
+use model::collections::types::TypedCollection;
+use model::commands::libraries_in;
 use model::operation::ItemType;
 use model::rdb::{Format, Outline, Record, SnapshotWriter, Value};
 use protocol::resp::encode::put_command;
@@ -112,7 +113,7 @@ fn visit_frozen(frozen: &FrozenKeystore, visit: Visit<'_>) -> io::Result<()> {
         };
         let value = match item.item_type {
             ItemType::String => Value::String(item.string()),
-            other => rdb_value(other, item.collection(), stamp.clock_ms, stamp.offset_ms + 1),
+            other => Value::of(other, item.collection(), stamp.clock_ms, stamp.offset_ms + 1),
         };
         let expires_ms = with_own_deadline(item, stamp).deadline_ms.checked_sub(1);
         visit(Part::Key(&Record { db, key: item.key, expires_ms, value }))?;
@@ -130,9 +131,11 @@ pub(super) fn write_field_expiries(
     let mut text = BytesMut::new();
     let mut selected = None;
     visit_frozen(frozen, &mut |part| {
-        let Part::Key(Record { db, key, value: Value::Hash { hash, ahead_ms }, .. }) = part else {
+        let Part::Key(Record { db, key, value: Value::Collection(typed, ahead_ms), .. }) = part
+        else {
             return Ok(());
         };
+        let TypedCollection::Hash(hash) = &**typed else { return Ok(()) };
         for (name, deadline_ms) in
             hash.fields().filter_map(|(name, _)| Some((name, hash.deadline_ms(name)?)))
         {

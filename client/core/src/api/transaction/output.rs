@@ -224,7 +224,7 @@ impl Found {
         else {
             return None;
         };
-        let item_type = ItemType::ALL.into_iter().find(|known| name == known.name())?;
+        let item_type = ItemType::named(name)?;
         let content = match value {
             Raw::Bulk(value) => Content::decode(item_type, value),
             // The reply has the number of elements instead of the value.

@@ -34,6 +34,12 @@ impl StreamId {
     /// The last possible id.
     pub const MAX: StreamId = StreamId { ms: u64::MAX, sequence: u64::MAX };
 
+    /// Parses an id in the form in which it is displayed, such as `5-0`.
+    pub fn parse(text: &str) -> Option<StreamId> {
+        let (ms, sequence) = text.split_once('-')?;
+        Some(StreamId { ms: ms.parse().ok()?, sequence: sequence.parse().ok()? })
+    }
+
     /// Returns the next higher id, or `None` if there is none.
     pub fn next(self) -> Option<StreamId> {
         self.to_u128().checked_add(1).map(StreamId::from_u128)

@@ -8,12 +8,14 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::OnceLock;
 
 use super::id::{StreamId, encode_numbers, take_ordered};
+use super::pages::read_stream_page;
 use super::producers::Idempotency;
 use crate::collection::Collection;
 use crate::entry::Entry;
 use crate::packing::{put_bytes, put_number, take_bytes, take_number};
-use crate::types::CollectionType;
 use crate::types::hashed::Key;
+use crate::types::pager::{PageCursor, PageResult, PageSink};
+use crate::types::{CollectionType, Element, ItemType};
 
 // The keys of the common field names and of the header.
 pub(super) const NAMES: &[u8] = &[3];
@@ -88,12 +90,16 @@ impl Header {
 }
 
 impl CollectionType for Stream {
-    const CODE: u8 = 5;
+    const TYPE: ItemType = ItemType::Stream;
 
     fn of(collection: Collection) -> Self {
         let Ok((rank, header)) = collection.search(HEADER) else { return Stream::default() };
         let len = collection.len() - rank - 1;
         Stream { header: Header::decode(header), len, collection, last_entry_id: OnceLock::new() }
+    }
+
+    fn read_page<S: PageSink>(&self, from: PageCursor, sink: &mut S) -> PageResult<S> {
+        read_stream_page(sink, self, from)
     }
 
     fn into_collection(self) -> Collection {
@@ -105,6 +111,15 @@ impl Stream {
     /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.len
+    }
+
+    /// Returns the stream's [`Element::Past`].
+    pub fn history(&self) -> Element<'static> {
+        Element::Past {
+            last_id: self.last_id(),
+            entries_added: self.entries_added(),
+            max_deleted_id: self.max_deleted_id(),
+        }
     }
 
     /// Returns whether the stream has no entries. An empty stream can still exist.

@@ -43,7 +43,6 @@ use producers::RECEIPTS;
 pub use groups::{Consumer, Group, Pending};
 pub use id::StreamId;
 pub use log::{Stream, StreamEntry};
-pub(super) use pages::read_stream_page;
 pub use producers::{Idempotency, Receipt};
 
 /// One decoded entry of a stream's underlying collection.

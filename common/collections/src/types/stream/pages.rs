@@ -11,7 +11,7 @@ use crate::types::pager::{PageCursor, PageResult, PageSink, read_ranked_page};
 const SKIP_BYTES: usize = 8;
 
 /// Pages through a stream's sections in order: its entries, its groups, and its receipts.
-pub(crate) fn read_stream_page<S: PageSink>(
+pub(super) fn read_stream_page<S: PageSink>(
     sink: &mut S,
     stream: &Stream,
     from: PageCursor,
@@ -53,11 +53,7 @@ pub(crate) fn read_stream_page<S: PageSink>(
     if let Some(state) = stream.idempotency() {
         sink.push(Element::Idempotency(state))?;
     }
-    sink.push(Element::Past {
-        last_id: stream.last_id(),
-        entries_added: stream.entries_added(),
-        max_deleted_id: stream.max_deleted_id(),
-    })?;
+    sink.push(stream.history())?;
     Ok(None)
 }
 

@@ -31,7 +31,7 @@ impl<T: CollectionType> OpenCollection<T> {
     /// Checks the type of `item` and copies its collection, hiding the elements whose deadlines are
     /// at or before `passed_ms`.
     fn from_item(key: &Bytes, item: Option<Item>, passed_ms: u64) -> Result<Self, Reply> {
-        if item.as_ref().is_some_and(|item| item.item_type.code() != T::CODE) {
+        if item.as_ref().is_some_and(|item| item.item_type != T::TYPE) {
             return Err(WRONG_TYPE);
         }
         let metadata = item.as_ref().map(|item| (item.flags, item.expires_ms));
@@ -88,7 +88,7 @@ impl Draft<'_> {
     pub fn save<T: CollectionType>(&mut self, open: OpenCollection<T>) -> Result<(), Reply> {
         match open.value.into_collection() {
             unchanged if unchanged.work_bytes() == 0 => Ok(()),
-            changed => self.put_collection(&open.key, T::CODE, changed, open.metadata),
+            changed => self.put_collection(&open.key, T::TYPE, changed, open.metadata),
         }
     }
 
@@ -107,8 +107,8 @@ impl Draft<'_> {
         if collection.work_bytes() == 0 || (is_empty && open.metadata.is_none()) {
             return Ok(());
         }
-        self.put_collection(&open.key, T::CODE, collection, open.metadata)?;
-        self.notify(item_type_of(T::CODE).into(), event, &open.key);
+        self.put_collection(&open.key, T::TYPE, collection, open.metadata)?;
+        self.notify(T::TYPE.into(), event, &open.key);
         if is_empty {
             self.notify(Class::Generic, "del", &open.key);
         }
@@ -131,8 +131,8 @@ impl Draft<'_> {
             self.delete(key);
             return Ok(());
         }
-        self.put_collection(key, T::CODE, collection, None)?;
-        self.notify(item_type_of(T::CODE).into(), event, key);
+        self.put_collection(key, T::TYPE, collection, None)?;
+        self.notify(T::TYPE.into(), event, key);
         Ok(())
     }
 
@@ -141,7 +141,7 @@ impl Draft<'_> {
     fn put_collection(
         &mut self,
         key: &Bytes,
-        code: u8,
+        item_type: ItemType,
         collection: Collection,
         metadata: Option<(u32, Option<i64>)>,
     ) -> Result<(), Reply> {
@@ -150,13 +150,7 @@ impl Draft<'_> {
             self.remove(key);
             return Ok(());
         }
-        let item_type = item_type_of(code);
         let (flags, expires_ms) = metadata.unwrap_or_default();
         self.put(key, Item { flags, expires_ms, ..Item::from_collection(item_type, collection) })
     }
-}
-
-#[inline]
-fn item_type_of(code: u8) -> ItemType {
-    ItemType::of_code(code).expect("every collection type code maps to an ItemType")
 }

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use collections::Entries;
-use collections::types::{CollectionType, FieldDeadlines, Hash, List, Set, SortedSet, Stream};
+use collections::types::{CollectionType, FieldDeadlines, Hash, TypedCollection};
 
 use crate::commands::arguments::{count_at_least, is_keyword, number};
 use crate::commands::draft::{Backlog, CommandResult, Draft, Item, Reply};
@@ -92,10 +92,7 @@ fn value_or_count(draft: &mut Draft<'_>, item: Item, max_bytes: usize) -> Comman
             }
             hash.len()
         }
-        (ItemType::List, _) => List::of(item.into_collection()).len(),
-        (ItemType::Set, _) => Set::of(item.into_collection()).len(),
-        (ItemType::SortedSet, _) => SortedSet::of(item.into_collection()).len(),
-        (ItemType::Stream, _) => Stream::of(item.into_collection()).len(),
+        (other, _) => TypedCollection::of(other, item.into_collection(), 0).length(),
     }))
 }
 

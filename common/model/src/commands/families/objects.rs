@@ -42,16 +42,13 @@ fn encoding_of(Item { item_type, value, tree, .. }: &Item) -> &'static str {
         Set::is_integer_form(value) || Entries(value).all(|member| integer(member.key).is_some())
     };
     match item_type {
-        ItemType::String if tree.is_some() => "raw",
+        _ if tree.is_some() => item_type.info().tree_encoding,
         ItemType::String if integer(value).is_some() => "int",
         ItemType::String if value.len() <= EMBEDDED_BYTES => "embstr",
         ItemType::String => "raw",
         ItemType::Stream => "stream",
-        ItemType::Set if tree.is_none() && has_only_integers() => "intset",
-        _ if tree.is_none() => "listpack",
-        ItemType::Hash | ItemType::Set => "hashtable",
-        ItemType::List => "quicklist",
-        ItemType::SortedSet => "skiplist",
+        ItemType::Set if has_only_integers() => "intset",
+        _ => "listpack",
     }
 }
 

@@ -20,7 +20,7 @@
 //! | | at the end: `past`, last id, highest deleted id, entries added |
 
 use bytes::Bytes;
-use collections::types::{Element, Idempotency, PageCursor, PageSink, Receipt, read_page};
+use collections::types::{Element, Idempotency, PageCursor, PageSink, Receipt, TypedCollection};
 
 use crate::commands::arguments::count_at_least;
 use crate::commands::double;
@@ -57,8 +57,8 @@ fn page(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     if item_type == ItemType::String {
         return Err(WRONG_TYPE);
     }
-    let next =
-        read_page((item_type, item.into_collection()), page.draft.passed_ms(), from, &mut page)?;
+    let collection = TypedCollection::of(item_type, item.into_collection(), page.draft.passed_ms());
+    let next = collection.read_page(from, &mut page)?;
     Ok(Reply::Array(vec![
         Reply::bulk(item_type.name()),
         Reply::Array(page.elements),

@@ -7,7 +7,7 @@ use std::io::BufRead;
 use bytes::Bytes;
 use collections::Collection;
 use collections::types::{
-    CollectionType, Consumer, End, Group, Hash, HashBuilder, List, Set, SortedSet, Stream, StreamId,
+    CollectionType, Consumer, Group, HashBuilder, Stream, StreamId, TypedCollection,
 };
 use rdb::{Element, Error, Key, Payload, Snapshot, Value, ValueType, Visitor};
 
@@ -45,8 +45,10 @@ fn dump(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let item_type = item.item_type;
     let collection = item.into_collection();
     reserve(draft, collection.bytes(), collection.len())?;
-    let value = rdb_value(item_type, collection, draft.passed_ms(), draft.deadline_after(0));
-    if let Value::Stream(stream) = &value {
+    let value = Value::of(item_type, collection, draft.passed_ms(), draft.deadline_after(0));
+    if let Value::Collection(collection, _) = &value
+        && let TypedCollection::Stream(stream) = &**collection
+    {
         // The stream stores shared field names once, but the payload may repeat them for every
         // entry.
         for entry in stream.range(StreamId::MIN..=StreamId::MAX) {
@@ -54,31 +56,6 @@ fn dump(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
         }
     }
     Ok(Reply::Bulk(value.payload().into()))
-}
-
-/// Converts a collection to an RDB value, omitting fields whose deadlines are at or before
-/// `passed_ms`. See [`Value::Hash`] for the meaning of `ahead_ms`.
-///
-/// # Panics
-/// Panics if `item_type` is the string type.
-pub fn rdb_value(
-    item_type: ItemType,
-    collection: Collection,
-    passed_ms: u64,
-    ahead_ms: u64,
-) -> Value<'static> {
-    match item_type {
-        ItemType::String => unreachable!("rdb_value must not be called for a string"),
-        ItemType::List => Value::List(List::of(collection)),
-        ItemType::Set => Value::Set(Set::of(collection)),
-        ItemType::SortedSet => Value::SortedSet(SortedSet::of(collection)),
-        ItemType::Stream => Value::Stream(Stream::of(collection)),
-        ItemType::Hash => {
-            let mut hash = Hash::of(collection);
-            hash.hide_expired(passed_ms);
-            Value::Hash { hash, ahead_ms }
-        }
-    }
 }
 
 /// Charges the budget for part of the reply before it is allocated.
@@ -262,22 +239,20 @@ impl Visitor for SizeCheck<'_, '_> {
 /// A value that is being built from the elements of an RDB payload.
 enum ValueBuilder {
     String(Bytes),
-    List(List),
-    Set(Set),
-    SortedSet(SortedSet),
     Hash(Box<HashBuilder>),
     Stream(Box<PartialStream>),
+    Other(Box<TypedCollection>),
 }
 
 impl ValueBuilder {
     fn empty(value_type: &ValueType) -> Result<ValueBuilder, String> {
         Ok(match value_type {
-            ValueType::String => ValueBuilder::String(Bytes::new()),
-            ValueType::List => ValueBuilder::List(List::default()),
-            ValueType::Set => ValueBuilder::Set(Set::default()),
-            ValueType::SortedSet => ValueBuilder::SortedSet(SortedSet::default()),
-            ValueType::Hash => ValueBuilder::Hash(Box::default()),
-            ValueType::Stream => ValueBuilder::Stream(Box::default()),
+            ValueType::Known(ItemType::String) => ValueBuilder::String(Bytes::new()),
+            ValueType::Known(ItemType::Hash) => ValueBuilder::Hash(Box::default()),
+            ValueType::Known(ItemType::Stream) => ValueBuilder::Stream(Box::default()),
+            ValueType::Known(other) => {
+                ValueBuilder::Other(TypedCollection::of(*other, Collection::default(), 0).into())
+            }
             ValueType::Other(name) => return Err(lacks_type(name)),
         })
     }
@@ -297,13 +272,7 @@ impl ValueBuilder {
             (ValueBuilder::String(value), Element::Member(bytes)) => {
                 *value = Bytes::copy_from_slice(bytes);
             }
-            (ValueBuilder::List(list), Element::Member(element)) => {
-                list.push(End::Right, &[element]);
-            }
-            (ValueBuilder::Set(set), Element::Member(member)) => return set.insert(member),
-            (ValueBuilder::SortedSet(set), Element::Scored(member, score)) => {
-                return set.insert(member, score).is_none();
-            }
+            (ValueBuilder::Other(collection), _) => return collection.add_element(element),
             (ValueBuilder::Hash(hash), Element::Field(name, value, expires_ms)) => {
                 match expires_ms.map(|ms| ms.min(MAX_EXPIRY_MS.cast_unsigned()).cast_signed()) {
                     Some(last_ms) if last_ms <= draft.now_ms() => {}
@@ -325,9 +294,7 @@ impl ValueBuilder {
     fn into_item(self) -> Option<Item> {
         let (item_type, collection) = match self {
             ValueBuilder::String(value) => return Some(Item::new(ItemType::String, value)),
-            ValueBuilder::List(list) => (ItemType::List, list.into_collection()),
-            ValueBuilder::Set(set) => (ItemType::Set, set.into_collection()),
-            ValueBuilder::SortedSet(set) => (ItemType::SortedSet, set.into_collection()),
+            ValueBuilder::Other(typed) => (typed.item_type(), typed.into_collection()),
             ValueBuilder::Hash(mut built) => {
                 (ItemType::Hash, std::mem::take(built.hash()).into_collection())
             }

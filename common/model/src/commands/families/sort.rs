@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use collections::Collection;
-use collections::types::{CollectionType, End, Hash, List, Set, SortedSet};
+use collections::types::{End, Hash, List, TypedCollection};
 
 use crate::commands::acl::Keyspace;
 use crate::commands::arguments::{is_keyword, number};
@@ -173,44 +173,31 @@ impl<'a> Options<'a> {
 }
 
 /// A collection that can be sorted. A missing key counts as an empty list.
-enum Sortable {
-    List(List),
-    Set(Set),
-    SortedSet(SortedSet),
-}
+struct Sortable(TypedCollection);
 
 impl Sortable {
     fn of(item: Option<Item>) -> Result<Sortable, Reply> {
         let item_type = item.as_ref().map_or(ItemType::List, |item| item.item_type);
-        let entries = || item.map_or_else(Collection::default, Item::into_collection);
-        match item_type {
-            ItemType::List => Ok(Sortable::List(List::of(entries()))),
-            ItemType::Set => Ok(Sortable::Set(Set::of(entries()))),
-            ItemType::SortedSet => Ok(Sortable::SortedSet(SortedSet::of(entries()))),
-            ItemType::String | ItemType::Hash | ItemType::Stream => Err(WRONG_TYPE),
+        if !matches!(item_type, ItemType::List | ItemType::Set | ItemType::SortedSet) {
+            return Err(WRONG_TYPE);
         }
-    }
-
-    fn len(&self) -> usize {
-        match self {
-            Sortable::List(list) => list.len(),
-            Sortable::Set(set) => set.len(),
-            Sortable::SortedSet(set) => set.len(),
-        }
+        let entries = item.map_or_else(Collection::default, Item::into_collection);
+        Ok(Sortable(TypedCollection::of(item_type, entries, 0)))
     }
 
     fn range(&self, draft: &mut Draft<'_>, ranks: Range<usize>) -> Result<Vec<&[u8]>, Reply> {
         draft.spend(ranks.len() * BYTES_PER_COMPARISON)?;
-        Ok(match self {
-            Sortable::List(list) => list.range(ranks).collect(),
-            Sortable::Set(set) => set.range(ranks).collect(),
-            Sortable::SortedSet(set) => set.range(ranks).map(|(member, _)| member).collect(),
+        Ok(match &self.0 {
+            TypedCollection::List(list) => list.range(ranks).collect(),
+            TypedCollection::Set(set) => set.range(ranks).collect(),
+            TypedCollection::SortedSet(set) => set.range(ranks).map(|(member, _)| member).collect(),
+            _ => return Err(WRONG_TYPE),
         })
     }
 
     /// Returns the elements selected by `LIMIT`, in the requested order.
     fn select(&self, draft: &mut Draft<'_>, options: &Options<'_>) -> Result<Vec<&[u8]>, Reply> {
-        let len = self.len();
+        let len = self.0.length();
         let limit = options.limit(len);
         if !options.keeps_order {
             let unsorted = self.range(draft, 0..len)?;
@@ -223,7 +210,7 @@ impl Sortable {
             return Ok(sorted);
         }
         // Ignore `DESC` for a set, which has no order to reverse.
-        if !options.is_descending || matches!(self, Sortable::Set(_)) {
+        if !options.is_descending || self.0.item_type() == ItemType::Set {
             return self.range(draft, limit);
         }
         let mut elements = self.range(draft, len - limit.end..len - limit.start)?;
@@ -306,7 +293,7 @@ fn run(draft: &mut Draft<'_>, key: &Bytes, mut options: Options<'_>) -> CommandR
     // Like Redis, sort a set anyway if the result is stored or returned to a script, so that the
     // set's arbitrary order is not exposed.
     let needs_order = options.store.is_some() || draft.is_in_script;
-    if options.keeps_order && needs_order && matches!(sortable, Sortable::Set(_)) {
+    if options.keeps_order && needs_order && sortable.0.item_type() == ItemType::Set {
         options = Options { by: None, keeps_order: false, is_alpha: true, ..options };
     }
     let elements = sortable.select(draft, &options)?;

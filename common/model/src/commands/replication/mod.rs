@@ -15,6 +15,7 @@ mod arguments;
 mod moves;
 mod skipped;
 
+use collections::types::ItemType;
 use rdb::{Element, Payload, ValueType};
 
 use super::families::streams::content_digest;
@@ -317,7 +318,7 @@ fn restore(key: &[u8], bytes: &[u8]) -> Option<Vec<OwnedArgs>> {
     if let ValueType::Other(name) = &value_type {
         return Some(vec![placeholder(&lacks_type(name), Some(key))]);
     }
-    if value_type == ValueType::Hash {
+    if value_type == ValueType::Known(ItemType::Hash) {
         let read = payload.value(MAX_ELEMENT_BYTES, &mut |element: Element<'_>| {
             if let Element::Field(name, value, Some(at_ms)) = element {
                 let lifetime =

@@ -9,8 +9,8 @@
 //! as a consumer's group.
 
 use model::collections::types::{
-    CollectionType, Consumer, Element, FieldDeadlines, Group, Hash, PageCursor, Pending, Set,
-    SortedSet, Stream, StreamId, StreamPart, read_page,
+    Consumer, Element, FieldDeadlines, Group, PageCursor, Pending, StreamId, StreamPart,
+    TypedCollection,
 };
 use model::collections::{Collection, Entries, Entry, Splice};
 use model::operation::{Db, ItemType, Stamp};
@@ -69,19 +69,17 @@ impl Elements<'_> {
         mut visit: impl FnMut(PrintedElement<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let Elements { item_type, stamp, .. } = *self;
+        let typed = TypedCollection::of(item_type, all.clone(), stamp.clock_ms);
         let mut visit = |element: Element<'_>| {
             visit(PrintedElement::Element { element, item_type, has_owners: true })
         };
 
         // `Element::Past` holds a stream's last id, which is printed before its groups. Emit it
         // once, at the first group or at its own position, whichever comes first.
-        let mut past = (item_type == ItemType::Stream).then(|| Stream::of(all.clone())).map(|it| {
-            Element::Past {
-                last_id: it.last_id(),
-                entries_added: it.entries_added(),
-                max_deleted_id: it.max_deleted_id(),
-            }
-        });
+        let mut past = match &typed {
+            TypedCollection::Stream(stream) => Some(stream.history()),
+            _ => None,
+        };
         let mut sink = |element: Element<'_>| match element {
             Element::Field(name, value, ms) => {
                 visit(Element::Field(name, value, ms.map(|ms| stamp.deadline_in_unix_ms(ms))))
@@ -92,8 +90,7 @@ impl Elements<'_> {
             Element::Past { .. } => past.take().map_or(Ok(()), &mut visit),
             _ => visit(element),
         };
-        read_page((item_type, all.clone()), stamp.clock_ms, PageCursor::default(), &mut sink)
-            .map(drop)
+        typed.read_page(PageCursor::default(), &mut sink).map(drop)
     }
 
     /// Visits the element that a tree entry represents. Returns `None` for an internal index entry.
@@ -105,22 +102,10 @@ impl Elements<'_> {
     ) -> Option<T> {
         let fields: Vec<[&[u8]; 2]>;
         let element = match self.item_type {
-            ItemType::String | ItemType::List => Element::Member(entry.value),
-            ItemType::Set => Element::Member(Set::decode_member(entry)),
-            ItemType::SortedSet => {
-                let (member, score) = SortedSet::decode_member(entry)?;
-                Element::Scored(member, score)
+            ItemType::Hash if let Some((name, ms)) = FieldDeadlines::decode_deadline(entry) => {
+                let deadline_ms = self.stamp.deadline_in_unix_ms(ms);
+                return Some(visit(PrintedElement::Deadline { name, deadline_ms }));
             }
-            ItemType::Hash => match Hash::decode_field(entry) {
-                Some((name, value)) => Element::Field(name, value, None),
-                None => {
-                    let (name, ms) = FieldDeadlines::decode_deadline(entry)?;
-                    return Some(visit(PrintedElement::Deadline {
-                        name,
-                        deadline_ms: self.stamp.deadline_in_unix_ms(ms),
-                    }));
-                }
-            },
             ItemType::Stream => match StreamPart::decode(entry, common_names)? {
                 StreamPart::CommonNames(_) => return None,
                 StreamPart::Entry(entry) => {
@@ -147,6 +132,7 @@ impl Elements<'_> {
                 }
                 StreamPart::Receipt(receipt) => Element::Receipt(receipt),
             },
+            other => other.decode_entry(entry)?,
         };
         Some(visit(PrintedElement::Element {
             element,

@@ -162,9 +162,7 @@ impl<'a> Line<'a> {
         match item.item_type {
             ItemType::String => line.value(item.value),
             ItemType::Hash => Line { fields: elements(), ..line },
-            ItemType::List | ItemType::Set | ItemType::SortedSet | ItemType::Stream => {
-                Line { elements: elements(), ..line }
-            }
+            _ => Line { elements: elements(), ..line },
         }
     }
 
@@ -462,18 +460,16 @@ impl<M: SerializeMap> Object<M> {
                 return self.put_bytes("packed", values);
             }
         };
+        let label = item_type.info().json_member;
         match element {
-            Element::Member(member) if item_type == ItemType::Set => {
-                self.put_bytes("member", member)
-            }
-            Element::Member(value) => self.put_bytes("value", value),
+            Element::Member(member) => self.put_bytes(label, member),
             Element::Scored(member, score) => {
-                self.put_bytes("member", member)?;
+                self.put_bytes(label, member)?;
                 // Use a string, because JSON numbers cannot represent infinity.
                 self.put("score", double_text(score))
             }
             Element::Field(name, value, deadline_ms) => {
-                self.put_bytes("name", name)?;
+                self.put_bytes(label, name)?;
                 self.put_bytes("value", value)?;
                 self.put_optional("deadline_ms", deadline_ms)
             }
