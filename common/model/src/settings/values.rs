@@ -6,7 +6,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::operation::{DATABASES, Db, ItemType};
+pub use collections::types::Class;
+
+use crate::operation::{DATABASES, Db};
 use crate::version::COLLECTIONS;
 
 // The value of `return-in-doubt`.
@@ -50,44 +52,11 @@ impl fmt::Display for Prefixes {
 
 // The value of `notify-keyspace-events`, and the messages that it enables.
 
-/// The letter of each bit, in the order in which Redis prints them.
-const LETTERS: &str = "g$lshzxetdnKE";
-
-/// The bits that the letter `A` enables, which are those of `g` through `d` in `LETTERS`. The class
-/// `d` is for Redis modules, and has no events in this store.
+/// The bits that the letter `A` enables, which are those of `g` through `d` in `Class::LETTERS`.
+/// The class `d` is for Redis modules, and has no events in this store.
 const ALL: u16 = (1 << 10) - 1;
 const KEYSPACE: u16 = 1 << 11;
 const KEYEVENT: u16 = 1 << 12;
-
-/// A class of keyspace notifications. The discriminant is the index of the class's letter in
-/// `LETTERS`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "the names say it")]
-pub enum Class {
-    Generic,
-    String,
-    List,
-    Set,
-    Hash,
-    SortedSet,
-    Expired,
-    Evicted,
-    Stream,
-    New = 10,
-}
-
-impl From<ItemType> for Class {
-    fn from(item_type: ItemType) -> Class {
-        match item_type {
-            ItemType::String => Class::String,
-            ItemType::List => Class::List,
-            ItemType::Set => Class::Set,
-            ItemType::Hash => Class::Hash,
-            ItemType::SortedSet => Class::SortedSet,
-            ItemType::Stream => Class::Stream,
-        }
-    }
-}
 
 /// Which keyspace notifications are published. The default is none.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -137,7 +106,7 @@ impl KeyspaceEvents {
 impl fmt::Display for KeyspaceEvents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (start, bits) = if self.0 & ALL == ALL { ("A", self.0 & !ALL) } else { ("", self.0) };
-        let letters = LETTERS.char_indices().filter(|(place, _)| bits & 1 << place != 0);
+        let letters = Class::LETTERS.char_indices().filter(|(place, _)| bits & 1 << place != 0);
         write!(f, "{start}{}", String::from_iter(letters.map(|(_, letter)| letter)))
     }
 }
@@ -146,12 +115,13 @@ impl FromStr for KeyspaceEvents {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let bits = text.chars().try_fold(0, |bits, letter| match (letter, LETTERS.find(letter)) {
-            (_, Some(place)) => Ok(bits | 1 << place),
-            ('A', _) => Ok(bits | ALL),
-            ('m', _) => Err("this store publishes no key misses: leave out the class 'm'"),
-            _ => Err("Invalid event class character. Use 'Ag$lshzxeKEtdn'."),
-        });
+        let bits =
+            text.chars().try_fold(0, |bits, letter| match (letter, Class::LETTERS.find(letter)) {
+                (_, Some(place)) => Ok(bits | 1 << place),
+                ('A', _) => Ok(bits | ALL),
+                ('m', _) => Err("this store publishes no key misses: leave out the class 'm'"),
+                _ => Err("Invalid event class character. Use 'Ag$lshzxeKEtdn'."),
+            });
         bits.map(KeyspaceEvents)
     }
 }
