@@ -29,6 +29,7 @@ mod delivery_order;
 mod groups;
 mod id;
 mod log;
+mod pages;
 mod producers;
 #[cfg(test)]
 mod tests;
