@@ -12,14 +12,12 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 
-use model::settings::EvictionPolicy;
-use model::version::POLICY_WITHOUT_LIMIT;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
 use crate::error::Result;
 use crate::key::{Definition, Key, NodeKind, Origin, Scope};
-use crate::options::{ALL, EVICT, LOG_FORMAT, MEMORY_LIMIT};
+use crate::options::{ALL, LOG_FORMAT};
 use crate::values::LogFormat;
 
 // The names of notes. Each stores a field of `Config`, except `JSON_LOG`, which marks JSON logging.
@@ -72,30 +70,12 @@ impl Record {
     /// Returns a version of this record that every release supporting the cluster's `format` can
     /// start from, so that a rollback remains possible.
     ///
-    /// A value that an earlier release would refuse is replaced by the nearest value that it
-    /// supports. The original moves to a separate field, where this release still finds it. When
-    /// you add a new value to an option, add its substitute here.
+    /// When you add a value to an existing option, replace it here by the nearest value that the
+    /// previous release supports, and move the original to its `exact_field`. At present, the
+    /// previous release accepts all values.
     #[must_use]
-    pub fn readable_in(mut self, format: u32) -> Record {
-        if let Some(policy) = self.given(EVICT) {
-            let has_limit = self.given(MEMORY_LIMIT).is_some_and(|bytes| bytes > 0);
-            let readable = if has_limit || format >= POLICY_WITHOUT_LIMIT {
-                policy.in_format(format)
-            } else {
-                EvictionPolicy::None
-            };
-            if readable != policy {
-                self.substitute(&EVICT, readable.to_string());
-            }
-        }
+    pub fn readable_in(self, _format: u32) -> Record {
         self
-    }
-
-    /// Replaces the option's value, and moves the real value to its `exact_field`.
-    fn substitute(&mut self, option: &Definition, substitute: String) {
-        if let Some(exact) = self.0.insert(field(option.name), substitute) {
-            self.0.entry(exact_field(option.name)).or_insert(exact);
-        }
     }
 
     /// Builds a record with everything that another process needs to start a node with these
@@ -202,33 +182,15 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
-    use model::version::{ALL_POLICIES, NEWEST};
+    use model::settings::EvictionPolicy;
 
     use super::*;
+    use crate::options::EVICT;
 
     #[test]
-    fn newer_policy_is_substituted_only_while_an_earlier_release_may_read_it() {
-        let fields = [("evict", "allkeys-lfu"), ("memory_limit", "64")];
+    fn exact_field_overrides_the_substitute_that_an_earlier_release_recorded() {
+        let fields = [("evict", "lru"), ("exact_evict", "allkeys-lfu")];
         let record = Record(fields.map(|(name, value)| (name.into(), value.into())).into());
-        assert_eq!(record.clone().readable_in(NEWEST), record);
-
-        let readable = record.readable_in(ALL_POLICIES - 1);
-        assert_eq!(readable.0["evict"], "lru");
-        assert_eq!(readable.given(EVICT), Some(EvictionPolicy::Lfu));
-        assert_eq!(readable.clone().readable_in(ALL_POLICIES - 1), readable);
-    }
-
-    #[test]
-    fn policy_without_a_limit_is_hidden_from_releases_that_refuse_it() {
-        for limit in [None, Some(("memory_limit", "0b"))] {
-            let fields = [("evict", "allkeys-lfu")].into_iter().chain(limit);
-            let record = Record(fields.map(|(name, value)| (name.into(), value.into())).collect());
-            assert_eq!(record.clone().readable_in(POLICY_WITHOUT_LIMIT), record);
-            for format in [ALL_POLICIES - 1, POLICY_WITHOUT_LIMIT - 1] {
-                let readable = record.clone().readable_in(format);
-                assert_eq!(readable.0["evict"], "none");
-                assert_eq!(readable.given(EVICT), Some(EvictionPolicy::Lfu));
-            }
-        }
+        assert_eq!(record.config().unwrap().get(EVICT), EvictionPolicy::Lfu);
     }
 }

@@ -8,7 +8,7 @@ use base::telemetry::audit;
 use client::status::Peer;
 use cluster::control::Order;
 use cluster::status::Status;
-use model::settings::{Change, ClusterSettings, FilePasswords, SINCE_VERSION, Source};
+use model::settings::{Change, ClusterSettings, FilePasswords, Source};
 use serde::Deserialize;
 
 use super::{Cluster, ClusterArgs, orders, query};
@@ -28,8 +28,7 @@ pub type Values = BTreeMap<String, Option<String>>;
 pub(super) struct LeaderSettings {
     #[serde(flatten)]
     pub(super) settings: ClusterSettings,
-    /// The format that the cluster writes, or 0 if the leader has format 3 or older.
-    #[serde(default)]
+    /// The format that the cluster writes.
     pub(super) format: u32,
     /// Whether the cluster has yet to adopt its servers' options.
     #[serde(default)]
@@ -79,14 +78,6 @@ pub(super) fn operator() -> Source {
 
 /// Has the leader commit `change`.
 pub(super) fn submit(args: &ClusterArgs, change: Change) -> CommandResult {
-    // A leader with format 3 would accept a change that it does not understand.
-    let min_format = change.least_version();
-    if min_format > SINCE_VERSION && LeaderSettings::read(args)?.format < min_format {
-        return Err(Failure::refused(format!(
-            "this needs format {min_format}, but a server runs an older program, or has not \
-             been heard from since its upgrade: start all servers with the new one first"
-        )));
-    }
     orders::send_order(args, &Order::Configure { change }).map(drop)
 }
 

@@ -3,8 +3,6 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::version::ALL_POLICIES;
-
 /// What the leader does when a write would exceed the memory limit. A *volatile* policy evicts only
 /// keys with a TTL, and rejects the write if there are none.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -98,16 +96,6 @@ impl EvictionPolicy {
     /// Returns whether reads affect the eviction order.
     pub fn needs_usage(self) -> bool {
         matches!(self.order(), Some(EvictionOrder::LeastRecent | EvictionOrder::LeastFrequent))
-    }
-
-    /// Returns the closest policy that all servers support in a cluster with format `version`.
-    #[must_use]
-    pub fn in_format(self, version: u32) -> Self {
-        match self {
-            _ if version >= ALL_POLICIES || !self.evicts() => self,
-            _ if self.is_volatile() => Self::VolatileLru,
-            _ => Self::Lru,
-        }
     }
 }
 

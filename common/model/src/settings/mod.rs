@@ -55,9 +55,6 @@ pub use users::{ACL_USER, DEFAULT_USER, DELETED_USER, OLD_PASSWORD, USER};
 pub use vacancy::EXPECTED_AS_SHARD;
 pub use values::{Class, KeyspaceEvents, Prefixes};
 
-/// The first format that has settings.
-pub const SINCE_VERSION: u32 = 2;
-
 /// The setting that records a switchover in progress, which replaces the current voters with other
 /// servers. The value names the future voters and the cluster that began the switchover, as in
 /// `srv-4 srv-5 #6 in CLUSTER`. Only leaders change it.
@@ -134,8 +131,8 @@ pub enum Source {
 }
 
 impl Source {
-    /// Returns the source for a client's `CONFIG SET`. It is represented as a special `Operator`
-    /// value, because format 3 load balancers could not parse a new variant.
+    /// Returns the source for a client's `CONFIG SET`. It is stored as an `Operator` with a
+    /// reserved name.
     fn client() -> Source {
         Source::Operator { who: "CONFIG SET".to_owned(), order: 0 }
     }
@@ -159,28 +156,6 @@ impl Change {
     /// Creates a change to a single setting.
     pub fn of(source: Source, name: &str, value: Option<String>) -> Change {
         Change { source, values: BTreeMap::from([(name.to_owned(), value)]) }
-    }
-
-    /// Returns the format version that all servers must support before this change is made.
-    ///
-    /// Older servers would mishandle some changes. They would keep a user's old password after the
-    /// user was removed, and would keep the record of a switchover after the switchover ended. They
-    /// also cannot parse the newer eviction policies.
-    pub fn least_version(&self) -> u32 {
-        if self.values.contains_key(SWITCHOVER) {
-            return crate::version::RECORDED_SWITCHOVERS;
-        }
-        // A policy that the cluster adopts from the servers' options needs no newer format. A
-        // server that cannot parse the policy falls back to its own option.
-        let policy = self.values.get(EVICT).and_then(|it| it.as_ref()?.parse().ok());
-        let is_new = |it: EvictionPolicy| it.in_format(SINCE_VERSION) != it;
-        if self.source != Source::Options && policy.is_some_and(is_new) {
-            return crate::version::ALL_POLICIES;
-        }
-        match self.values.keys().any(|name| name.ends_with(OLD_PASSWORD)) {
-            true => crate::version::TWO_PASSWORDS,
-            false => SINCE_VERSION,
-        }
     }
 
     /// Describes the change as the equivalent commands, omitting password hashes.
@@ -222,8 +197,7 @@ impl ClusterSettings {
         self.version = index;
         self.layout.clear();
         // Changing a user drops the user's old password, unless the change sets that password
-        // again. Format 3 commands do not know about old passwords, so they would never remove one
-        // themselves.
+        // again.
         for name in change.values.keys() {
             self.entries.remove(&format!("{name}{OLD_PASSWORD}"));
         }

@@ -7,7 +7,7 @@ use super::{
     ALL, AUTH_FILE, ClusterSettings, IN_FILE, Options, REQUIRE_TLS, STOPPED_RIVALS, Source, VOTERS,
 };
 
-/// The settings section of a server's report. Earlier releases do not send it.
+/// The settings section of a server's report.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct SettingsReport {
     /// See [`ClusterSettings::version`].
@@ -139,13 +139,12 @@ impl ClusterSettings {
         });
 
         // The first row is not a setting. It shows the number of users and where they are defined.
-        let (value, source) = match (self.needs_login(), self.user_entries().next()) {
-            (false, _) => ("no login".to_owned(), "default"),
-            (true, None) => (self.user_names().len().to_string(), AUTH_FILE),
-            (true, Some(_)) if self.acl_users(self.redis_conf()).next().is_some() => {
-                (self.user_names().len().to_string(), "ACL")
-            }
-            (true, Some(_)) => (self.user_names().len().to_string(), "store user"),
+        let count = self.user_names().len().to_string();
+        let (value, source) = match self.needs_login() {
+            false => ("no login".to_owned(), "default"),
+            true if self.acl_users(self.redis_conf()).next().is_some() => (count, "ACL"),
+            true if self.user_entries().next().is_some() => (count, "store user"),
+            true => (count, AUTH_FILE),
         };
         let users = Shown { name: "users".to_owned(), value, source: source.to_owned() };
         std::iter::once(users).chain(rows).collect()

@@ -73,6 +73,26 @@ fn added_users_override_file_and_removing_last_user_keeps_login() {
 }
 
 #[test]
+fn placeholder_of_an_earlier_release_hides_no_user_and_is_removed() {
+    let mut settings = ClusterSettings::default();
+    set(&mut settings, Source::Options, REDIS_CONF, "user app 0\ton\tnopass");
+    set(&mut settings, Source::Options, "user.app", "in redis.conf");
+    assert_eq!(settings.user_names(), [b"app".to_vec()].into());
+    assert!(!settings.needs_login());
+    settings.apply(9, settings.adoption(options(&[(KEEP, "3")])));
+    assert_eq!((settings.user_entries().count(), settings.user_names().len()), (0, 1));
+}
+
+#[test]
+fn user_that_is_deleted_during_a_save_stays_deleted() {
+    let mut settings = ClusterSettings::default();
+    settings.set_by_client(1, b"user.kept", b"acl\t1\ton");
+    let conf = "user gone 0\ton\nuser kept 0\ton";
+    settings.apply(2, settings.adoption(options(&[(REDIS_CONF, conf), (SAVED, "1")])));
+    assert_eq!(settings.user_names(), [b"kept".to_vec()].into());
+}
+
+#[test]
 fn reports_never_contain_password_hashes() {
     let mut settings = ClusterSettings::default();
     let line = user("a", "1");

@@ -5,8 +5,8 @@
 //! 2. The servers' redis.conf or ACL file.
 //! 3. The servers' *users file* (`--auth-file`). `requirepass` counts as such a file.
 //!
-//! A node of an earlier format treats an entry that it cannot parse as a removed user, and requires
-//! all clients to log in. It therefore never admits a user whose ACL rules it cannot enforce.
+//! A node treats an entry that it cannot parse as a removed user, and requires all clients to log
+//! in. It therefore never admits a user whose rules it cannot enforce.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ pub const USER: &str = "user.";
 
 /// The name suffix of the entry that holds a user's old password during a rotation. It cannot
 /// collide with a user name, because names never contain a line feed. The value is also a
-/// [`StoredUser`], so format 3 load balancers accept both passwords.
+/// [`StoredUser`].
 pub const OLD_PASSWORD: &str = "\n(old password)";
 
 /// The user for clients that do not specify one.
@@ -33,9 +33,8 @@ pub const ACL_USER: &str = "acl\t";
 /// logins mandatory.
 pub const DELETED_USER: &str = "deleted";
 
-/// The value of a placeholder entry for a user that redis.conf defines or restricts. Current nodes
-/// ignore the placeholder. Nodes of earlier formats cannot parse it and treat the user as removed,
-/// so they never admit the user without its restrictions.
+/// The value of a placeholder entry that releases up to 1.1.0 write for each user that redis.conf
+/// defines or restricts. It has no effect, and the next adoption removes it.
 const IN_REDIS_CONF: &str = "in redis.conf";
 
 /// The name prefix of an entry that marks a user as redefined. The mark is set when a client has
@@ -170,8 +169,7 @@ impl ClusterSettings {
     pub fn password_reset(&self) -> Option<Change> {
         let key = format!("{USER}{DEFAULT_USER}");
         self.entry(&key).filter(|it| it.source.is_client() && !self.needs_login())?;
-        let has_acl_rules = self.redis_conf().users().any(|(name, _)| name == DEFAULT_USER);
-        Some(Change::of(Source::Options, &key, has_acl_rules.then(|| IN_REDIS_CONF.to_owned())))
+        Some(Change::of(Source::Options, &key, None))
     }
 
     /// Returns the changes to user entries that result when the cluster adopts the options
@@ -225,42 +223,35 @@ impl ClusterSettings {
             (conf != new_value(REDIS_CONF)).then(|| (REDIS_CONF.to_owned(), Some(conf.clone())));
         let conf = RedisConf(&conf);
 
-        // Collect each user's definition before and after the adoption. `restricted` holds the
-        // users that need an `IN_REDIS_CONF` placeholder. `rename-command` restricts all of them.
+        // Collect each user's definition before and after the adoption.
         let is_save = adopted.contains_key(SAVED);
         let old = user_definitions(self.value_or_default(AUTH_FILE), self.redis_conf());
         let mut new = user_definitions(new_value(AUTH_FILE), conf);
-        let mut restricted = BTreeSet::from_iter(conf.users().map(|(name, _)| name.to_owned()));
-        if conf.get("rename-command").is_some() {
-            restricted.extend(new.keys().cloned().chain([DEFAULT_USER.to_owned()]));
-        }
         // Adding the first users file ends passwordless access as `default`, even if the file does
         // not define that user.
         if !self.has_file_of_users() && !new_value(AUTH_FILE).is_empty() && !self.needs_login() {
             new.entry(DEFAULT_USER.to_owned()).or_default();
         }
 
-        // Decide for each user whether to reset its entry. A reset leaves the placeholder if the
-        // user is restricted, and no entry otherwise.
-        let names =
-            self.user_entries().map(|(name, _)| name).chain(restricted.iter().map(String::as_str));
-        let changes = names.filter_map(|name| {
-            let key = format!("{USER}{name}");
-            let is_redefined = !is_save && old.get(name) != new.get(name);
-            let needs_reset = match self.entry(&key) {
-                Some(entry) if entry.value == IN_REDIS_CONF => !restricted.contains(name),
-                Some(entry) => {
-                    is_changed_by_client(entry) && is_redefined || replaced.contains_key(name)
-                }
-                // A client deleted this user while the files were being saved.
-                None if is_save && !old.contains_key(name) && name != DEFAULT_USER => {
-                    return Some((key, Some(DELETED_USER.to_owned())));
-                }
-                None => true,
-            };
-            needs_reset.then(|| (key, restricted.contains(name).then(|| IN_REDIS_CONF.to_owned())))
+        // Remove the entries that the files supersede.
+        let superseded = self.user_entries().filter(|(name, entry)| {
+            let is_redefined = !is_save && old.get(*name) != new.get(*name);
+            entry.value == IN_REDIS_CONF
+                || is_changed_by_client(entry) && is_redefined
+                || replaced.contains_key(*name)
         });
-        changes
+        // A saved user that the cluster does not know was deleted while the files were being saved.
+        let deleted = conf.users().filter(|(name, _)| {
+            is_save
+                && *name != DEFAULT_USER
+                && !old.contains_key(*name)
+                && !self.overrides_user(name.as_bytes())
+        });
+        superseded
+            .map(|(name, _)| (format!("{USER}{name}"), None))
+            .chain(
+                deleted.map(|(name, _)| (format!("{USER}{name}"), Some(DELETED_USER.to_owned()))),
+            )
             .chain(conf_change)
             .chain(self.mark_changes_for_adoption(new_value(AUTH_FILE)))
             .collect()

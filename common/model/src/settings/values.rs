@@ -7,7 +7,6 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::operation::{DATABASES, Db, ItemType};
-use crate::version::COLLECTIONS;
 
 // The value of `return-in-doubt`.
 
@@ -94,14 +93,6 @@ impl From<ItemType> for Class {
 pub struct KeyspaceEvents(u16);
 
 impl KeyspaceEvents {
-    /// Returns the notifications that a cluster with format `version` publishes. Formats before 4
-    /// do not support messages.
-    #[inline]
-    #[must_use]
-    pub fn in_format(self, version: u32) -> Self {
-        if version >= COLLECTIONS { self } else { KeyspaceEvents(0) }
-    }
-
     /// Returns whether keyspace or keyevent channels are enabled.
     #[inline]
     pub fn is_on(self) -> bool {

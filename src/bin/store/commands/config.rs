@@ -175,8 +175,7 @@ fn print_settings(args: &SettingsArgs, name: Option<&str>, is_single: bool) -> C
     let status = fetch_status(&cluster)?;
     if status.settings.is_empty() {
         return Err(Failure::unreachable(
-            "no server reports settings: none is running, or all run an older version; see \
-                 `store status`",
+            "no server reports settings, because none is running: see `store status`",
         ));
     }
     match (name, args.json) {
