@@ -16,16 +16,15 @@ use base::input::{duration, memory_limit};
 use base::os::dns::Remote;
 use frontend::ProxySource;
 use lb::config::Policy;
-use model::settings::{EvictionPolicy, KeyspaceEvents};
+use model::settings::{EvictionPolicy, KeyspaceEvents, parsers};
 use model::shards::EndpointType;
+use model::units::{count, period, switch};
 use tools::backup::repository::Location;
 
 use crate::key::OptionSyntax::{DataDir, Flag, List, Path, Switch, Value};
 use crate::key::Scope::{self, Address, Command, Node};
 use crate::key::{Definition, Key, NodeKind, row};
-use crate::values::{
-    self, BindTarget, HttpAddress, LogFormat, ReadConfirmation, boolean, file, parsed,
-};
+use crate::values::{self, BindTarget, HttpAddress, LogFormat, ReadConfirmation, file, parsed};
 
 const SERVER: Scope = Scope::Only(NodeKind::Server);
 const LB: Scope = Scope::Only(NodeKind::LoadBalancer);
@@ -77,31 +76,31 @@ options! {
     /// Port for traffic between nodes (UDP) [default: 6000 + N for srv-N, or the next free one]
     SPORT: u16 = values::port, row("sport", Address, Value("PORT")).exclusive();
     /// Stay in the foreground, for systemd and containers
-    FOREGROUND: bool = boolean, row("foreground", Command, Flag);
+    FOREGROUND: bool = switch, row("foreground", Command, Flag);
     /// Load balancers to register with. Give the address at which each one listens for servers,
     /// e.g. `a:5001,b` [default: the load balancers known to the data directory, otherwise the
     /// variable STORE_LB, otherwise 127.0.0.1:5001]
     JOIN: Vec<Remote> = values::load_balancers, row("join", Address, List("HOST[:PORT]"));
     /// Let a new host vote although it is not in its own --join list
-    VOTER: bool = boolean, row("voter", Command, Flag);
+    VOTER: bool = switch, row("voter", Command, Flag);
     /// Name new nodes srv-NAME and lb-NAME [default: with --join, this host's address]
     HOST_NAME: String = values::host_name, row("host-name", Command, Value("NAME"));
     /// Run one server in a single process without writing any files. All data is lost when it
     /// stops. Intended for caches, CI and secrets
-    MEMORY_ONLY: bool = boolean, row("memory-only", Command, Flag);
+    MEMORY_ONLY: bool = switch, row("memory-only", Command, Flag);
     /// When loading Redis's RDB or AOF files, leave out the keys and other data that the store
     /// cannot hold, instead of refusing to start
-    SKIP_UNSUPPORTED: bool = boolean, row("skip-unsupported", Command, Flag);
+    SKIP_UNSUPPORTED: bool = switch, row("skip-unsupported", Command, Flag);
     /// If an operator removes the server, stay idle instead of exiting. Use this with Kubernetes
     /// and other supervisors that restart any process that exits
-    IDLE_WHEN_REMOVED: bool = boolean, row("idle-when-removed", Command, Flag);
+    IDLE_WHEN_REMOVED: bool = switch, row("idle-when-removed", Command, Flag);
     /// Log format: text or json
     LOG_FORMAT: LogFormat = values::enum_variant, row("log-format", Command, Value("FORMAT")).default("text");
     /// Internal, for background processes: report each startup step as a JSON object on standard
     /// output
-    ANNOUNCE: bool = boolean, row("announce", Command, Flag).hidden();
+    ANNOUNCE: bool = switch, row("announce", Command, Flag).hidden();
     /// Internal, for load balancers: the host has just generated the cluster key
-    NEW_KEY: bool = boolean, row("new-key", Command, Switch).hidden();
+    NEW_KEY: bool = switch, row("new-key", Command, Switch).hidden();
 
     /// Interval between the leader's heartbeats. Must be shorter than the election timeout, and is
     /// capped at 300ms
@@ -121,10 +120,10 @@ options! {
     DEAD_AFTER: Duration = duration, row("dead-after", SERVER, Value("TIME")).default("30s");
     /// Join as a standby, which replicates the log but does not vote, e.g. in another region. An
     /// existing member keeps its role; use `store switchover` to change it
-    STANDBY: bool = boolean, row("standby", SERVER, Switch);
+    STANDBY: bool = switch, row("standby", SERVER, Switch);
     /// Serve keys only as a shard: reply with CLUSTERDOWN until `store shards form` has made the
     /// cluster one. This keeps a shard that has lost its data from serving as an empty cluster
-    CLUSTER_ENABLED: bool = boolean,
+    CLUSTER_ENABLED: bool = switch,
         row("cluster-enabled", SERVER, Value("yes|no")).default("no").follows_redis();
     /// Memory limit for keys and values, e.g. 512m or 2g. A number without a unit is in MiB; 0: no
     /// limit
@@ -140,7 +139,7 @@ options! {
         row("notify-keyspace-events", SERVER, Value("CLASSES")).default("").follows_redis();
     /// Memory for the history of recent changes, from which watches can resume: 16k to 1g, or 0 to
     /// disable watches. If this is not set, the history has no values until the first watch
-    HISTORY_SIZE: u64 = values::history_size,
+    HISTORY_SIZE: u64 = parsers::history_size,
         row("history-size", SERVER, Value("SIZE")).default("32m");
     /// Write a checkpoint when the log has grown by this size or by the size of the data, whichever
     /// is larger
@@ -149,14 +148,14 @@ options! {
     /// Keep old log entries for `store restore --until`. They are stored with the scheduled
     /// backups. Without scheduled backups, the entire log stays in the server's directory; `=false`
     /// turns this off
-    KEEP_LOG: bool = boolean, row("keep-log", SERVER, Switch);
+    KEEP_LOG: bool = switch, row("keep-log", SERVER, Switch);
     /// Write scheduled backups to this directory or to s3://BUCKET/PREFIX. Hosts that do not share
     /// the directory each write their own; empty: no scheduled backups
     BACKUP_TO: Location = parsed, row("backup-to", SERVER, Path("PLACE"));
     /// Interval between scheduled backups, at least 1s
-    BACKUP_EVERY: Duration = values::period, row("backup-every", SERVER, Value("TIME")).default("1h");
+    BACKUP_EVERY: Duration = period, row("backup-every", SERVER, Value("TIME")).default("1h");
     /// Number of scheduled backups to keep
-    KEEP: usize = values::count, row("keep", SERVER, Value("N")).default("24");
+    KEEP: usize = count, row("keep", SERVER, Value("N")).default("24");
 
     /// Number of servers that must register before they form a new cluster
     EXPECT: usize = values::servers, row("expect", LB, Value("N")).default("2");
@@ -191,25 +190,25 @@ options! {
     CLUSTER_PREFERRED_ENDPOINT_TYPE: EndpointType = parsed,
         row("cluster-preferred-endpoint-type", Node, Value("TYPE")).default("ip").follows_redis();
     /// Internal: keep refusing clients without TLS on Redis's `port`, as this host did before
-    KEEP_TLS_ONLY: bool = boolean, row("keep-tls-only", LB, Switch).hidden();
+    KEEP_TLS_ONLY: bool = switch, row("keep-tls-only", LB, Switch).hidden();
 
     /// Maximum size of a value, e.g. 512k or 2m, up to 8m. Applies to Redis clients only if set
     /// explicitly
-    MAX_ITEM_SIZE: usize = values::item_size,
+    MAX_ITEM_SIZE: usize = parsers::item_size,
         row("max-item-size", Node, Value("SIZE")).short('I').default("1m");
     /// IP address to bind, if it differs from the address that others connect to, e.g. 0.0.0.0
     LISTEN: IpAddr = values::listen, row("listen", Node, Value("IP"));
     /// Serve metrics over HTTP at IP:PORT, or at PORT on the IP address for clients
     HTTP: HttpAddress = values::http, row("http", Node, Value("[IP:]PORT")).default("off").exclusive();
     /// While clients must log in, serve other machines only /health and /ready, even with --http
-    HTTP_PRIVATE: bool = boolean, row("http-private", Node, Switch);
+    HTTP_PRIVATE: bool = switch, row("http-private", Node, Switch);
     /// File with the token that administrators use to log in at the HTTP port
     HTTP_TOKEN_FILE: Option<PathBuf> = file, row("http-token-file", Node, Path("FILE"));
     /// Additional host name under which browsers may access the HTTP port, e.g. that of a proxy;
     /// may be repeated
     HTTP_HOST: Vec<String> = values::hosts, row("http-host", Node, List("NAME"));
     /// Maximum number of concurrent client connections
-    MAX_CONNECTIONS: usize = values::count,
+    MAX_CONNECTIONS: usize = count,
         row("max-connections", Node, Value("N")).short('c').default("10000").follows_redis();
     /// Number of threads for client connections, including the node's main loop, capped at 64; 0:
     /// the number of cores minus one, between 1 and 8
@@ -228,7 +227,7 @@ options! {
     /// Log requests that take longer than this; 0: never
     LOG_SLOW: Duration = duration, row("log-slow", Node, Value("TIME")).default("100ms");
     /// Keep keys out of the log and of traces: yes or no. Values are never logged
-    HIDE_USER_DATA_FROM_LOG: bool = boolean,
+    HIDE_USER_DATA_FROM_LOG: bool = switch,
         row("hide-user-data-from-log", Node, Value("yes|no")).default("yes").follows_redis();
     /// Also serve clients on this Unix socket. With `store up`, the socket belongs to the load
     /// balancer
@@ -240,15 +239,15 @@ options! {
     /// Group of the Unix socket, by name or ID [default: the group of the process]
     UNIX_GROUP: u32 = values::group, row("unix-group", Node, Value("GROUP")).follows_redis();
     /// Do not require TLS on the Unix socket
-    UNIX_PLAIN: bool = boolean, row("unix-plain", Node, Switch).follows_redis();
+    UNIX_PLAIN: bool = switch, row("unix-plain", Node, Switch).follows_redis();
     /// Serve clients only on a Unix socket. TCP connections then require the cluster key
-    UNIX_ONLY: bool = boolean, row("unix-only", Node, Switch).follows_redis();
+    UNIX_ONLY: bool = switch, row("unix-only", Node, Switch).follows_redis();
     /// Proxies that are trusted to pass on client addresses with the PROXY protocol, e.g.
     /// 10.0.0.7,10.0.1.0/24,unix
     PROXY_PROTOCOL: Vec<ProxySource> = values::proxies, row("proxy-protocol", Node, List("FROM"));
     /// Allow clients to stop this node with the `shutdown` command, as `store redis-server` does by
     /// default; `=false` forbids it
-    ENABLE_SHUTDOWN: bool = boolean, row("enable-shutdown", Node, Switch).short('A');
+    ENABLE_SHUTDOWN: bool = switch, row("enable-shutdown", Node, Switch).short('A');
     /// Require clients to log in as one of the users in FILE. Each line is `name:password` or
     /// `name:password:prefix:r`
     AUTH_FILE: Option<PathBuf> = file, row("auth-file", Node, Path("FILE")).short('Y');

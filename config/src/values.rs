@@ -10,42 +10,21 @@ use std::time::Duration;
 use base::input::{Address, duration, size};
 use base::os::dns::Remote;
 use base::os::usage::usable_memory_bytes;
-use clap::builder::{BoolishValueParser, TypedValueParser};
+use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, Command, ValueEnum};
 use frontend::ProxySource;
-use model::limits::{
-    DEFAULT_MAX_BUFFER_BYTES, MAX_HISTORY_BYTES, MAX_ITEM_BYTES, MAX_REQUEST_DEADLINE,
-};
+use model::limits::{DEFAULT_MAX_BUFFER_BYTES, MAX_REQUEST_DEADLINE};
 use tools::backup::repository::Location;
 
 /// The default port at which a load balancer listens for servers.
 pub const LB_SERVER_PORT: u16 = 5001;
-
-/// Parses a count of at least 1.
-pub fn count(text: &str) -> Result<usize, String> {
-    match text.trim().parse() {
-        Ok(0) => Err("it must be at least 1".to_owned()),
-        Ok(count) => Ok(count),
-        Err(_) => Err(format!("`{text}` is not a whole number, e.g. 24")),
-    }
-}
 
 /// Parses a duration that must not be zero.
 pub fn interval(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => Err(format!("`{text}` is not a valid interval: it must be more than 0")),
         interval => Ok(interval),
-    }
-}
-
-/// Parses a duration of at least one second, such as the interval between backups.
-pub fn period(text: &str) -> Result<Duration, String> {
-    match duration(text)? {
-        period if period < Duration::from_secs(1) => {
-            Err(format!("`{text}` is too short: at least 1s"))
-        }
-        period => Ok(period),
     }
 }
 
@@ -145,12 +124,6 @@ pub(crate) fn parsed<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> 
     text.parse().map_err(|why: T::Err| why.to_string())
 }
 
-pub(crate) fn boolean(text: &str) -> Result<bool, String> {
-    let abbreviated =
-        || BoolishValueParser::new().parse_ref(&Command::new(""), None, text.as_ref());
-    base::input::boolean(text).or_else(|why| abbreviated().map_err(|_| why))
-}
-
 pub(crate) fn port(text: &str) -> Result<u16, String> {
     text.parse().map_err(|_| "write a port from 0 to 65535".to_owned())
 }
@@ -206,9 +179,6 @@ impl Display for LogFormat {
     }
 }
 
-/// The lowest allowed limit on the size of a value, as in memcached.
-const MIN_ITEM_BYTES: usize = 1024;
-
 /// The lowest allowed time limit for replies. With a lower limit, clients would see an error
 /// whenever a disk is slow.
 const MIN_REPLY_TIMEOUT: Duration = Duration::from_millis(100);
@@ -216,29 +186,6 @@ const MIN_REPLY_TIMEOUT: Duration = Duration::from_millis(100);
 /// The smallest allowed growth of the log between checkpoints. With a lower value, the disk would
 /// do nothing but write checkpoints.
 const MIN_CHECKPOINT_AFTER: u64 = 64 * 1024;
-
-/// The smallest allowed history for watches. With a smaller one, a single transaction would often
-/// evict events before watchers have read them.
-const MIN_HISTORY_BYTES: u64 = 16 * 1024;
-
-/// Parses the maximum size of a value, like memcached's `-I`: `1m`, `512k`, `2048`.
-pub fn item_size(text: &str) -> Result<usize, String> {
-    match usize::try_from(size(text)?) {
-        Ok(bytes @ MIN_ITEM_BYTES..=MAX_ITEM_BYTES) => Ok(bytes),
-        _ => Err(format!("`{text}` is out of bounds: from 1k to 8m")),
-    }
-}
-
-/// Parses the size of the history for watches. 0 disables watches.
-pub fn history_size(text: &str) -> Result<u64, String> {
-    match size(text)? {
-        bytes @ (0 | MIN_HISTORY_BYTES..=MAX_HISTORY_BYTES) => Ok(bytes),
-        number if number <= MAX_HISTORY_BYTES >> 20 && !text.contains(char::is_alphabetic) => {
-            Err(format!("a number without a unit counts bytes: for {number} MiB, write {number}m"))
-        }
-        _ => Err(format!("`{text}` is out of bounds: from 16k to 1g, or 0 for no watches")),
-    }
-}
 
 /// Parses the growth of the log after which a checkpoint is due.
 pub fn checkpoint_after(text: &str) -> Result<u64, String> {
@@ -469,13 +416,6 @@ mod tests {
     }
 
     #[test]
-    fn count_accepts_only_positive_integers() {
-        assert_eq!(count("1"), Ok(1));
-        assert!(count("0").unwrap_err().contains("at least 1"));
-        assert!(count("-1").is_err() && count("many").unwrap_err().contains("whole number"));
-    }
-
-    #[test]
     fn answer_within_enforces_its_bounds() {
         assert_eq!(reply_timeout("400ms"), Ok(ReplyTimeout(Some(Duration::from_millis(400)))));
         assert_eq!(reply_timeout("auto"), Ok(ReplyTimeout(None)));
@@ -506,29 +446,6 @@ mod tests {
         for bad in ["200ms", "400ms..200ms", "0..1ms", "1ms..1ms", "1..2", ".."] {
             assert!(range(bad).is_err(), "{bad}");
         }
-    }
-
-    #[test]
-    fn item_size_accepts_memcached_notation() {
-        assert_eq!(item_size("1m"), Ok(1024 * 1024));
-        assert_eq!(item_size("512k"), Ok(512 * 1024));
-        assert_eq!(item_size("2048"), Ok(2048));
-        assert_eq!(item_size("2MB"), Ok(2 << 20));
-        for bad in ["", "m", "1", "9m", "-1", "99999999999999999999m"] {
-            assert!(item_size(bad).is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn history_size_accepts_zero_or_16k_to_1g() {
-        for (text, bytes) in [("0", 0), ("16k", 16 << 10), ("65536", 64 << 10), ("1G", 1 << 30)] {
-            assert_eq!(history_size(text), Ok(bytes), "{text}");
-        }
-        assert!(history_size("64").unwrap_err().contains("for 64 MiB, write 64m"));
-        for bad in ["64b", "15k", "2000", "1025m"] {
-            assert!(history_size(bad).unwrap_err().contains("from 16k to 1g"), "{bad}");
-        }
-        assert!(history_size("").is_err() && history_size("-1").is_err());
     }
 
     #[test]

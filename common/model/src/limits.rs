@@ -132,6 +132,10 @@ pub const DEFAULT_SCRIPT_TIME: Duration = MAX_SCRIPT_TIME;
 /// recognized as a duplicate.
 pub const MAX_SCRIPT_TIME: Duration = Duration::from_secs(60);
 
+/// The maximum pattern length in bytes, which bounds the time that matching against a key can take.
+/// The worst case is proportional to the key's length, and is about a millisecond for a 64 KiB key.
+pub const MAX_PATTERN_BYTES: usize = 1024;
+
 /// The maximum nesting depth of arrays in the reply to a command.
 pub const MAX_REPLY_DEPTH: usize = 64;
 

@@ -1,8 +1,38 @@
-//! Parses and formats human-readable sizes and times.
+//! Parses and formats human-readable switches, counts, sizes and times.
 
 use std::time::Duration;
 
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
+
+/// Parses `true`, `yes`, `on` or `1`, or one of their opposites.
+///
+/// # Errors
+/// Fails if the text is none of these.
+pub fn boolean(text: &str) -> Result<bool, String> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" | "1" => Ok(true),
+        "false" | "no" | "off" | "0" => Ok(false),
+        other => Err(format!("`{}` is neither true nor false", other.escape_debug())),
+    }
+}
+
+/// Like [`boolean`], but also accepts `y`, `t`, `n` and `f`, as switches on a command line do.
+pub fn switch(text: &str) -> Result<bool, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "y" | "t" => Ok(true),
+        "n" | "f" => Ok(false),
+        _ => boolean(text),
+    }
+}
+
+/// Parses a count of at least 1.
+pub fn count(text: &str) -> Result<usize, String> {
+    match text.trim().parse() {
+        Ok(0) => Err("it must be at least 1".to_owned()),
+        Ok(count) => Ok(count),
+        Err(_) => Err(format!("`{text}` is not a whole number, e.g. 24")),
+    }
+}
 
 // Sizes: `2048`, `512k`, `64mb`, `1.5 GiB`. All units are powers of 1024, as in memcached.
 
@@ -128,6 +158,16 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Parses a duration of at least one second, such as the interval between backups.
+pub fn period(text: &str) -> Result<Duration, String> {
+    match duration(text)? {
+        period if period < Duration::from_secs(1) => {
+            Err(format!("`{text}` is too short: at least 1s"))
+        }
+        period => Ok(period),
+    }
+}
+
 /// Like [`duration`], but without the one-year limit.
 ///
 /// # Errors
@@ -198,6 +238,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn count_accepts_only_positive_integers() {
+        assert_eq!(count("1"), Ok(1));
+        assert!(count("0").unwrap_err().contains("at least 1"));
+        assert!(count("-1").is_err() && count("many").unwrap_err().contains("whole number"));
+    }
 
     #[test]
     fn size_units_are_powers_of_1024_in_every_spelling() {

@@ -14,21 +14,9 @@ use std::time::Duration;
 
 pub use address::{Address, RedisUrl, redact_urls, split_list};
 pub use model::units::{
-    duration, format_exact_duration, format_exact_size, long_duration, memory_limit,
+    boolean, duration, format_exact_duration, format_exact_size, long_duration, memory_limit,
     memory_limit_text, parse_timestamp, percent_decoded, size,
 };
-
-/// Parses `true`, `yes`, `on` or `1`, or one of their opposites.
-///
-/// # Errors
-/// Fails if the text is none of these.
-pub fn boolean(text: &str) -> Result<bool, String> {
-    match text.trim().to_ascii_lowercase().as_str() {
-        "true" | "yes" | "on" | "1" => Ok(true),
-        "false" | "no" | "off" | "0" => Ok(false),
-        other => Err(format!("`{}` is neither true nor false", other.escape_debug())),
-    }
-}
 
 /// Returns a warning if a key prefix looks like a glob pattern. Such a prefix is still valid,
 /// because keys may contain `*`.

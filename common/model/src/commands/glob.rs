@@ -14,10 +14,7 @@
 //! advances 64 elements of the pattern in each step.
 
 use super::draft::reply::Reply;
-
-/// The maximum pattern length in bytes, which bounds the time that matching against a key can take.
-/// The worst case is proportional to the key's length, and is about a millisecond for a 64 KiB key.
-pub const MAX_PATTERN_BYTES: usize = 1024;
+use crate::limits::MAX_PATTERN_BYTES;
 
 /// The cost of examining one byte of a pattern, as the number of bytes that could be copied in the
 /// same time.

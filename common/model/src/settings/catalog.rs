@@ -2,8 +2,6 @@
 //! option.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::str::FromStr;
 use std::time::Duration;
 
 use super::{REDIS_CONF, TOO_MANY_USERS, UNHASHED_USERS};
@@ -130,38 +128,5 @@ pub(super) fn format_value(name: &str, value: &str) -> String {
         (Unit::Bytes, Ok(bytes @ 1..)) => memory_limit_text(bytes),
         (Unit::Milliseconds, Ok(ms @ 1..)) => format_exact_duration(Duration::from_millis(ms)),
         _ => value.to_owned(),
-    }
-}
-
-/// The TLS requirement that a port imposes on its clients. Each variant is stricter than the
-/// previous one.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
-pub enum RequiredTls {
-    /// TLS is not required.
-    #[default]
-    No,
-    /// Clients must use TLS.
-    Yes,
-    /// Clients must use TLS and present a certificate.
-    ClientCertificate,
-}
-
-impl fmt::Display for RequiredTls {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            RequiredTls::No => "false",
-            RequiredTls::Yes => "true",
-            RequiredTls::ClientCertificate => "client-cert",
-        })
-    }
-}
-
-impl FromStr for RequiredTls {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let all = [RequiredTls::No, RequiredTls::Yes, RequiredTls::ClientCertificate];
-        let found = all.into_iter().find(|it| it.to_string().eq_ignore_ascii_case(text.trim()));
-        found.ok_or_else(|| "write false, true or client-cert".to_owned())
     }
 }

@@ -19,6 +19,7 @@
 mod catalog;
 pub mod directives;
 mod eviction;
+pub mod parsers;
 mod passwords;
 mod redis_conf;
 mod report;
@@ -38,8 +39,8 @@ use serde::{Deserialize, Serialize};
 pub use catalog::{
     ALL, AUTH_FILE, BACKUP_EVERY, BACKUP_TO, CLUSTER_CLIENTS, CLUSTER_ENABLED, DEAD_AFTER, EVICT,
     HISTORY_SIZE, KEEP, KEEP_LOG, MAX_ITEM_SIZE, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS,
-    PUBLIC_QUEUES, RDB_FORMAT, READS, REQUIRE_TLS, RETURN_IN_DOUBT, RequiredTls, SCRIPT_TIME,
-    SENTINEL_NAME, Setting, VOTERS, default as default_of,
+    PUBLIC_QUEUES, RDB_FORMAT, READS, REQUIRE_TLS, RETURN_IN_DOUBT, SCRIPT_TIME, SENTINEL_NAME,
+    Setting, VOTERS, default as default_of,
 };
 pub use directives::setting_for;
 pub use eviction::{EvictionOrder, EvictionPolicy};
@@ -53,7 +54,7 @@ pub use sharding::{SHARD_LAYOUT, backup_place_of_shard};
 pub use user::{MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS, UNHASHED_USERS};
 pub use users::{ACL_USER, DEFAULT_USER, DELETED_USER, OLD_PASSWORD, USER};
 pub use vacancy::EXPECTED_AS_SHARD;
-pub use values::{Class, KeyspaceEvents, Prefixes};
+pub use values::{Class, KeyspaceEvents, Prefixes, RequiredTls};
 
 /// The setting that records a switchover in progress, which replaces the current voters with other
 /// servers. The value names the future voters and the cluster that began the switchover, as in

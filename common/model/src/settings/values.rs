@@ -1,12 +1,47 @@
 //! Types for setting values that are more complex than a number or a boolean.
 //!
-//! [`Prefixes`] is the value of `return-in-doubt`, and [`KeyspaceEvents`] is the value of
-//! `notify-keyspace-events`.
+//! [`RequiredTls`] is the value of `require-tls`, [`Prefixes`] that of `return-in-doubt`, and
+//! [`KeyspaceEvents`] that of `notify-keyspace-events`.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::operation::{DATABASES, Db, ItemType};
+
+// The value of `require-tls`.
+
+/// The TLS requirement that a port imposes on its clients. Each variant is stricter than the
+/// previous one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub enum RequiredTls {
+    /// TLS is not required.
+    #[default]
+    No,
+    /// Clients must use TLS.
+    Yes,
+    /// Clients must use TLS and present a certificate.
+    ClientCertificate,
+}
+
+impl fmt::Display for RequiredTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            RequiredTls::No => "false",
+            RequiredTls::Yes => "true",
+            RequiredTls::ClientCertificate => "client-cert",
+        })
+    }
+}
+
+impl FromStr for RequiredTls {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let all = [RequiredTls::No, RequiredTls::Yes, RequiredTls::ClientCertificate];
+        let found = all.into_iter().find(|it| it.to_string().eq_ignore_ascii_case(text.trim()));
+        found.ok_or_else(|| "write false, true or client-cert".to_owned())
+    }
+}
 
 // The value of `return-in-doubt`.
 

@@ -116,7 +116,7 @@ pub(crate) struct SwitchoverArgs {
     #[arg(long)]
     pub(crate) force: bool,
     /// Maximum time to wait for the switchover
-    #[arg(long, default_value = "60s", value_parser = values::period, value_name = "TIME")]
+    #[arg(long, default_value = "60s", value_parser = model::units::period, value_name = "TIME")]
     pub(crate) timeout: Duration,
     /// The cluster whose voters change.
     #[command(flatten)]

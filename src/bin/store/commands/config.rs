@@ -16,7 +16,7 @@ use host::operator::settings::{self, Values, fetch_status};
 use host::operator::shards::Scope;
 use host::operator::{Cluster, access};
 use host::output::{CommandResult, Failure, complain, say, table};
-use model::commands::glob::MAX_PATTERN_BYTES;
+use model::limits::MAX_PATTERN_BYTES;
 use model::limits::MAX_SCRIPT_TIME;
 use model::settings::{
     ALL, AUTH_FILE, BACKUP_TO, CLUSTER_CLIENTS, ClusterSettings, Conflict, DEFAULT_USER,

@@ -2,6 +2,7 @@
 
 use crate::commands::category;
 use crate::commands::glob;
+use crate::limits::MAX_PATTERN_BYTES;
 
 pub(super) const SYNTAX: &str = "Syntax error";
 
@@ -72,7 +73,7 @@ impl Selector {
         if rule.contains(is_separator) {
             return Err(SYNTAX);
         }
-        if rule.len() > glob::MAX_PATTERN_BYTES {
+        if rule.len() > MAX_PATTERN_BYTES {
             return Err("A rule has at most 1024 bytes in this store");
         }
         let lower = rule.to_ascii_lowercase();
