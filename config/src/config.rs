@@ -9,16 +9,14 @@ use std::ffi::OsStr;
 use std::fmt::{Debug, Display};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use base::os::dns::Remote;
 use frontend::{
     AccessFiles, AnnounceOptions, MAX_PAUSE, PortOptions, SocketRules, TlsFiles, UnixSocketFile,
 };
 use model::limits::REQUEST_DEADLINE;
-use model::settings::{self, EvictionPolicy, KeyspaceEvents};
+use model::settings;
 use model::shards::Announcement;
-use tools::backup::repository::Location;
 
 use crate::commands::StartCommand;
 use crate::config_file::ConfigFile;
@@ -290,30 +288,19 @@ impl Config {
     /// Returns the cluster settings that these options set explicitly. For all other settings, the
     /// node uses the cluster's value.
     pub fn settings(&self) -> settings::Options {
-        let value = |name: &str| match name {
-            settings::REQUIRE_TLS => {
-                self.is_set(TLS_CERT).then(|| self.access_files().required_tls().to_string())
-            }
-            // An empty `--auth-file` clears the users from an earlier file, so it is reported as an
-            // empty setting. If a file is given, the node adds its users to the settings later.
-            settings::AUTH_FILE => (self.given(AUTH_FILE) == Some(None)).then(String::new),
-            name => self.values.get(name).map(canonical_text),
+        let stored = |(option, value): (&Definition, &Value)| {
+            Some((option.name.to_owned(), option.setting?.parse(&value.text).ok()?))
         };
-        settings::ALL.iter().filter_map(|it| Some((it.name.to_owned(), value(it.name)?))).collect()
+        let mut all = settings::Options::from_iter(self.iter().filter_map(stored));
+        // An empty `--auth-file` clears the users from an earlier file, so it is reported as an
+        // empty setting. If a file is given, the node adds its users to the settings later.
+        all.retain(|name, path| name != settings::AUTH_FILE || path.is_empty());
+        if self.is_set(TLS_CERT) {
+            let tls = self.access_files().required_tls();
+            all.insert(settings::REQUIRE_TLS.to_owned(), tls.to_string());
+        }
+        all
     }
-}
-
-/// Formats a value in the canonical form that the cluster stores, so that equal values compare
-/// equal as text.
-fn canonical_text(value: &Value) -> String {
-    (value.downcast_ref::<Duration>().map(|time| time.as_millis().to_string()))
-        .or_else(|| value.downcast_ref().map(u64::to_string))
-        .or_else(|| value.downcast_ref().map(usize::to_string))
-        .or_else(|| value.downcast_ref().map(bool::to_string))
-        .or_else(|| value.downcast_ref().map(Location::to_string))
-        .or_else(|| value.downcast_ref().map(EvictionPolicy::to_string))
-        .or_else(|| value.downcast_ref().map(KeyspaceEvents::to_string))
-        .unwrap_or_else(|| value.text.to_lowercase())
 }
 
 #[cfg(test)]
@@ -327,22 +314,10 @@ mod tests {
     }
 
     #[test]
-    fn setting_defaults_match_option_defaults() {
-        let both = Vec::from_iter(settings::ALL.iter().filter_map(|it| Some((it, find(it.name)?))));
-        assert_eq!(both.len(), 13);
-        for (setting, option) in both {
-            assert_eq!(
-                settings_of(option.name, option.default.unwrap())[setting.name],
-                setting.default
-            );
-        }
-        let tls = settings::REQUIRE_TLS;
-        assert_eq!(settings_of("tls-cert", "")[tls], settings::default_of(tls));
-    }
-
-    #[test]
     fn settings_contain_only_given_options_in_canonical_form() {
         assert_eq!(settings_of("heartbeat", "20ms"), settings::Options::new());
+        assert_eq!(settings_of("auth-file", "/users"), settings::Options::new());
+        assert_eq!(settings_of("tls-cert", "")[settings::REQUIRE_TLS], "false");
         for (name, text, stored) in [
             ("dead-after", "1m", "60000"),
             ("dead-after", "60s", "60000"),
@@ -354,6 +329,8 @@ mod tests {
             ("keep-log", "yes", "true"),
             ("reads", "Lease", "lease"),
             ("backup-to", "/B", "/B"),
+            ("backup-to", "file:///B", "/B"),
+            ("auth-file", "", ""),
         ] {
             assert_eq!(settings_of(name, text), [(name.into(), stored.into())].into());
         }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command, ValueHint};
+use model::settings::Setting;
 use serde::{Deserialize, Serialize};
 use tools::backup::repository::Location;
 
@@ -128,6 +129,8 @@ pub struct Definition {
     /// The option's flag without the leading dashes, which is also its key in the TOML file.
     pub name: &'static str,
     pub(crate) help: &'static str,
+    /// The cluster setting from which the option is derived, if any.
+    pub setting: Option<&'static Setting>,
     pub(crate) scope: Scope,
     pub(crate) form: OptionSyntax,
     pub(crate) short: Option<char>,
@@ -174,6 +177,7 @@ pub(crate) const fn row(name: &'static str, scope: Scope, form: OptionSyntax) ->
     Definition {
         name,
         help: "",
+        setting: None,
         scope,
         form,
         short: None,
@@ -183,6 +187,12 @@ pub(crate) const fn row(name: &'static str, scope: Scope, form: OptionSyntax) ->
         is_hidden: false,
         parser: |_| Ok(Arc::new(())),
     }
+}
+
+/// Starts the row of an option that is derived from the cluster setting `name`.
+pub(crate) const fn setting(name: &'static str, scope: Scope, form: OptionSyntax) -> Definition {
+    let setting = Setting::named(name).expect("the name is that of a setting");
+    Definition { setting: Some(setting), default: Some(setting.default), ..row(name, scope, form) }
 }
 
 impl Definition {
@@ -235,11 +245,14 @@ impl Definition {
                 return Ok(Value { typed: Arc::new(resolve_data_dir(raw.into())), text, origin });
             }
             _ if raw.to_str().is_none() => return Err(invalid("it is not UTF-8")),
-            // Make a local path absolute, but leave the URL of a bucket as it is.
+            // Make a local path absolute, and normalize the URL of a bucket.
             OptionSyntax::Path(_) => {
                 let typed = (self.parser)(&text).map_err(|why| invalid(&why))?;
                 let path = match (&*typed as &dyn Any).downcast_ref() {
-                    Some(Location::Bucket { .. }) => None,
+                    Some(bucket @ Location::Bucket { .. }) => {
+                        text = bucket.to_string();
+                        None
+                    }
                     Some(Location::Dir(dir)) => Some(dir.as_os_str()),
                     None => Some(raw),
                 };
@@ -249,7 +262,8 @@ impl Definition {
             }
             _ => {}
         }
-        let typed = (self.parser)(&text).map_err(|why| invalid(&why))?;
+        let stored = self.setting.map_or_else(|| Ok(text.clone()), |it| it.parse(&text));
+        let typed = stored.and_then(|it| (self.parser)(&it)).map_err(|why| invalid(&why))?;
         let value = Value { typed, text, origin };
 
         // Normalize the different spellings of a boolean to `true` and `false`.
@@ -277,7 +291,8 @@ impl Definition {
     /// Builds the clap argument for this option. Its parser yields a [`Value`].
     pub(crate) fn flag(&'static self) -> Arg {
         let flag = Arg::new(self.name).long(self.name).short(self.short).hide(self.is_hidden);
-        let flag = flag.help(self.help.trim()).value_parser(FlagParser(self));
+        let help = self.setting.map_or(self.help, |it| it.help);
+        let flag = flag.help(help.trim()).value_parser(FlagParser(self));
         let shown_default = self.default.filter(|it| !it.is_empty());
         match self.form {
             OptionSyntax::Value(shape) => flag.value_name(shape).default_value(shown_default),

@@ -3,8 +3,11 @@
 //!
 //! The flag, the environment variable, the key in the TOML file and the field in a node's record
 //! are all derived from the row. Run `UPDATE_GOLDEN=1 cargo test --bin store reference` to update
-//! the manual. A server option is also a cluster setting if [`model::settings::ALL`] contains its
-//! name.
+//! the manual.
+//!
+//! A row that begins with `setting` takes its name, help, default and syntax from the
+//! [table of settings](model::settings::ALL), and adds only the form of the flag. Its parser
+//! converts the setting's stored form to the option's type.
 
 use std::marker::PhantomData;
 use std::net::IpAddr;
@@ -12,30 +15,31 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::input::{duration, memory_limit};
+use base::input::duration;
 use base::os::dns::Remote;
 use frontend::ProxySource;
 use lb::config::Policy;
-use model::settings::{EvictionPolicy, KeyspaceEvents, parsers};
+use model::settings::{self, EvictionPolicy, KeyspaceEvents, parsers};
 use model::shards::EndpointType;
-use model::units::{count, period, switch};
+use model::units::{count, switch};
 use tools::backup::repository::Location;
 
 use crate::key::OptionSyntax::{DataDir, Flag, List, Path, Switch, Value};
 use crate::key::Scope::{self, Address, Command, Node};
-use crate::key::{Definition, Key, NodeKind, row};
-use crate::values::{self, BindTarget, HttpAddress, LogFormat, ReadConfirmation, file, parsed};
+use crate::key::{Definition, Key, NodeKind, row, setting};
+use crate::values::{self, BindTarget, HttpAddress, LogFormat, file, millis, parsed};
 
 const SERVER: Scope = Scope::Only(NodeKind::Server);
 const LB: Scope = Scope::Only(NodeKind::LoadBalancer);
 
 macro_rules! options {
-    ($($(#[doc = $help:literal])+ $key:ident: $type:ty = $parser:expr, $row:expr;)+) => {
+    ($($(#[doc = $help:literal])* $key:ident: $type:ty = $parser:expr, $row:expr;)+) => {
         $(
-            $(#[doc = $help])+
+            $(#[doc = $help])*
+            #[allow(missing_docs, reason = "the table of settings describes the remaining options")]
             pub const $key: Key<$type> = Key(
                 &Definition {
-                    help: concat!($($help),+),
+                    help: concat!($($help),*),
                     parser: |text| Ok(Arc::<$type>::new($parser(text)?)),
                     ..$row
                 },
@@ -56,7 +60,7 @@ pub fn find(name: &str) -> Option<&'static Definition> {
 options! {
     /// Number of servers in the cluster [default: as many as the data directory has, but at least
     /// 3; with --join, 1 on this host]
-    SERVERS: usize = values::servers, row("servers", Command, Value("N"));
+    SERVERS: usize = parsers::servers, row("servers", Command, Value("N"));
     /// Name of the server and of its directory [default: the next free srv-N]
     NAME: String = values::node_name, row("name", Command, Value("NAME"));
     /// Data directory, which has a subdirectory for each node [default: the variable STORE_DIR, or
@@ -112,53 +116,31 @@ options! {
     /// fail
     ELECTION_TIMEOUT_LIMIT: Duration = duration,
         row("election-timeout-limit", SERVER, Value("TIME")).default("2s");
-    /// How the leader confirms reads: `index` checks with a majority for each read; `lease` skips
-    /// that check, but relies on the machines' clocks
-    READS: ReadConfirmation = values::enum_variant, row("reads", SERVER, Value("HOW")).default("index");
-    /// Remove a voter that has been unreachable for this long, provided that three voters remain
-    /// (two if you set this option explicitly); 0: never
-    DEAD_AFTER: Duration = duration, row("dead-after", SERVER, Value("TIME")).default("30s");
+    READS: String = parsed, setting(settings::READS, SERVER, Value("HOW"));
+    DEAD_AFTER: Duration = millis, setting(settings::DEAD_AFTER, SERVER, Value("TIME"));
     /// Join as a standby, which replicates the log but does not vote, e.g. in another region. An
     /// existing member keeps its role; use `store switchover` to change it
     STANDBY: bool = switch, row("standby", SERVER, Switch);
-    /// Serve keys only as a shard: reply with CLUSTERDOWN until `store shards form` has made the
-    /// cluster one. This keeps a shard that has lost its data from serving as an empty cluster
-    CLUSTER_ENABLED: bool = switch,
-        row("cluster-enabled", SERVER, Value("yes|no")).default("no").follows_redis();
-    /// Memory limit for keys and values, e.g. 512m or 2g. A number without a unit is in MiB; 0: no
-    /// limit
-    MEMORY_LIMIT: u64 = memory_limit,
-        row("memory-limit", SERVER, Value("SIZE")).short('m').default("0").follows_redis();
-    /// What to do at the memory limit: `none` refuses writes; `lru`, `lfu`, `lrm` and `random`
-    /// evict keys like the corresponding `allkeys-` policies of Redis. With the prefix `volatile-`,
-    /// they evict only keys with a TTL. `volatile-ttl` evicts the keys that expire first
+    CLUSTER_ENABLED: bool = parsed,
+        setting(settings::CLUSTER_ENABLED, SERVER, Value("yes|no")).follows_redis();
+    MEMORY_LIMIT: u64 = parsed,
+        setting(settings::MEMORY_LIMIT, SERVER, Value("SIZE")).short('m').follows_redis();
     EVICT: EvictionPolicy = parsed,
-        row("evict", SERVER, Value("POLICY")).default("none").follows_redis();
-    /// Classes of keyspace notifications to publish, using Redis's letters, e.g. Ex; empty: none
+        setting(settings::EVICT, SERVER, Value("POLICY")).follows_redis();
     NOTIFY_KEYSPACE_EVENTS: KeyspaceEvents = parsed,
-        row("notify-keyspace-events", SERVER, Value("CLASSES")).default("").follows_redis();
-    /// Memory for the history of recent changes, from which watches can resume: 16k to 1g, or 0 to
-    /// disable watches. If this is not set, the history has no values until the first watch
-    HISTORY_SIZE: u64 = parsers::history_size,
-        row("history-size", SERVER, Value("SIZE")).default("32m");
+        setting(settings::NOTIFY_KEYSPACE_EVENTS, SERVER, Value("CLASSES")).follows_redis();
+    HISTORY_SIZE: u64 = parsed, setting(settings::HISTORY_SIZE, SERVER, Value("SIZE"));
     /// Write a checkpoint when the log has grown by this size or by the size of the data, whichever
     /// is larger
     CHECKPOINT_AFTER: u64 = values::checkpoint_after,
         row("checkpoint-after", SERVER, Value("SIZE")).default("64m");
-    /// Keep old log entries for `store restore --until`. They are stored with the scheduled
-    /// backups. Without scheduled backups, the entire log stays in the server's directory; `=false`
-    /// turns this off
-    KEEP_LOG: bool = switch, row("keep-log", SERVER, Switch);
-    /// Write scheduled backups to this directory or to s3://BUCKET/PREFIX. Hosts that do not share
-    /// the directory each write their own; empty: no scheduled backups
-    BACKUP_TO: Location = parsed, row("backup-to", SERVER, Path("PLACE"));
-    /// Interval between scheduled backups, at least 1s
-    BACKUP_EVERY: Duration = period, row("backup-every", SERVER, Value("TIME")).default("1h");
-    /// Number of scheduled backups to keep
-    KEEP: usize = count, row("keep", SERVER, Value("N")).default("24");
+    KEEP_LOG: bool = parsed, setting(settings::KEEP_LOG, SERVER, Switch);
+    BACKUP_TO: Location = parsed, setting(settings::BACKUP_TO, SERVER, Path("PLACE"));
+    BACKUP_EVERY: Duration = millis, setting(settings::BACKUP_EVERY, SERVER, Value("TIME"));
+    KEEP: usize = parsed, setting(settings::KEEP, SERVER, Value("N"));
 
     /// Number of servers that must register before they form a new cluster
-    EXPECT: usize = values::servers, row("expect", LB, Value("N")).default("2");
+    EXPECT: usize = parsers::servers, row("expect", LB, Value("N")).default("2");
     /// Which server answers reads: leader, round-robin or least-loaded
     POLICY: Policy = parsed, row("policy", LB, Value("POLICY")).default("leader");
     /// Port where the load balancer serves Redis Sentinel clients, usually 26379
@@ -192,10 +174,7 @@ options! {
     /// Internal: keep refusing clients without TLS on Redis's `port`, as this host did before
     KEEP_TLS_ONLY: bool = switch, row("keep-tls-only", LB, Switch).hidden();
 
-    /// Maximum size of a value, e.g. 512k or 2m, up to 8m. Applies to Redis clients only if set
-    /// explicitly
-    MAX_ITEM_SIZE: usize = parsers::item_size,
-        row("max-item-size", Node, Value("SIZE")).short('I').default("1m");
+    MAX_ITEM_SIZE: usize = parsed, setting(settings::MAX_ITEM_SIZE, Node, Value("SIZE")).short('I');
     /// IP address to bind, if it differs from the address that others connect to, e.g. 0.0.0.0
     LISTEN: IpAddr = values::listen, row("listen", Node, Value("IP"));
     /// Serve metrics over HTTP at IP:PORT, or at PORT on the IP address for clients
@@ -248,9 +227,7 @@ options! {
     /// Allow clients to stop this node with the `shutdown` command, as `store redis-server` does by
     /// default; `=false` forbids it
     ENABLE_SHUTDOWN: bool = switch, row("enable-shutdown", Node, Switch).short('A');
-    /// Require clients to log in as one of the users in FILE. Each line is `name:password` or
-    /// `name:password:prefix:r`
-    AUTH_FILE: Option<PathBuf> = file, row("auth-file", Node, Path("FILE")).short('Y');
+    AUTH_FILE: Option<PathBuf> = file, setting(settings::AUTH_FILE, Node, Path("FILE")).short('Y');
     /// Internal: the file in which the host stores the Redis directives
     DIRECTIVES_FILE: Option<PathBuf> = file, row("directives-file", Node, Path("FILE")).hidden();
     /// Require clients to use TLS. FILE contains this node's certificate chain (PEM)

@@ -11,8 +11,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use model::settings;
-
 use crate::config::Config;
 use crate::config_file::ConfigFile;
 use crate::error::Result;
@@ -93,9 +91,7 @@ fn merge_recorded(
             // The option is being reset. If it is also a cluster setting, leaving it unset is not
             // enough: the cluster keeps the value that it adopted until its servers report a
             // different one. So set the default explicitly.
-            true => {
-                option.default.filter(|_| settings::ALL.iter().any(|it| it.name == option.name))
-            }
+            true => option.setting.map(|it| it.default),
             false => before.text(option),
         };
         match text {

@@ -128,9 +128,9 @@ pub(crate) fn port(text: &str) -> Result<u16, String> {
     text.parse().map_err(|_| "write a port from 0 to 65535".to_owned())
 }
 
-pub(crate) fn servers(text: &str) -> Result<usize, String> {
-    let count = text.parse().ok().filter(|it| (1..=64).contains(it));
-    count.ok_or_else(|| "write a number from 1 to 64".to_owned())
+/// Parses the stored form of a setting that is a time.
+pub(crate) fn millis(text: &str) -> Result<Duration, String> {
+    parsed(text).map(Duration::from_millis)
 }
 
 /// Parses the name of one of the variants of `T`.
@@ -152,15 +152,6 @@ pub(crate) fn hosts(text: &str) -> Result<Vec<String>, String> {
 
 pub(crate) fn load_balancers(text: &str) -> Result<Vec<Remote>, String> {
     text.split(',').map(join).collect()
-}
-
-/// How a leader confirms that it is still the leader before it replies to reads.
-#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ReadConfirmation {
-    /// Each read is confirmed by a majority.
-    Index,
-    /// Reads rely on the leader's lease, and therefore on clocks.
-    Lease,
 }
 
 /// The format of log output.

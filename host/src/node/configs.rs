@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::os::sync::locked;
 use config::options::*;
-use config::values::{HttpAddress, ReadConfirmation};
+use config::values::HttpAddress;
 use config::{Config, NodeKind, Record};
 use frontend::PortOptions;
 use lb::config::LbConfig;
@@ -49,7 +49,7 @@ pub(super) fn server(options: &Config, name: &str, dir: &Path, key_file: PathBuf
         heartbeat: options.get(HEARTBEAT).min(MAX_HEARTBEAT),
         election_timeout: options.get(ELECTION_TIMEOUT),
         election_timeout_limit: options.get(ELECTION_TIMEOUT_LIMIT),
-        lease_reads: options.get(READS) == ReadConfirmation::Lease,
+        lease_reads: options.get(READS) == "lease",
         dead_after: options.get(DEAD_AFTER),
         standby: options.get(STANDBY),
         max_value_bytes: options.get(MAX_ITEM_SIZE),

@@ -1,132 +1,175 @@
-//! The catalog of cluster settings. Each setting has the same name as the corresponding node
-//! option.
+//! The table of cluster settings. Each row declares a setting's description, name, default and
+//! syntax.
+//!
+//! `store config set` can change every setting. Some settings are also node options. The `config`
+//! crate derives those options from the rows, and shows the description as their `--help` text.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use super::{REDIS_CONF, TOO_MANY_USERS, UNHASHED_USERS};
-use crate::units::{format_exact_duration, memory_limit_text};
+use super::parsers::{self, normalized, verbatim};
+use super::{EvictionPolicy, Prefixes, REDIS_CONF, TOO_MANY_USERS, UNHASHED_USERS};
+use crate::units::{
+    count, duration, format_exact_duration, memory_limit, memory_limit_text, period, switch,
+};
+use Syntax::{Bytes, Count, Switch, Text, Time, Users};
 
-/// A copy of the users file, with one [`StoredUser`](super::StoredUser) per line.
-pub const AUTH_FILE: &str = "auth-file";
-/// Whether clients must use TLS, as a [`RequiredTls`].
-pub const REQUIRE_TLS: &str = "require-tls";
-/// The memory limit for items in bytes, or 0 for no limit.
-pub const MEMORY_LIMIT: &str = "memory-limit";
-/// The [`EvictionPolicy`](super::EvictionPolicy) that applies at the memory limit.
-pub const EVICT: &str = "evict";
-/// The maximum size of a value in bytes.
-pub const MAX_ITEM_SIZE: &str = "max-item-size";
-/// The size of the change history for watches in bytes, or 0 to keep no history.
-pub const HISTORY_SIZE: &str = "history-size";
-/// The CPU time limit in milliseconds for the scripts of one transaction.
-pub const SCRIPT_TIME: &str = "script-time";
-/// The [`KeyspaceEvents`](super::KeyspaceEvents) that are published.
-pub const NOTIFY_KEYSPACE_EVENTS: &str = "notify-keyspace-events";
-/// A `SCAN`-style pattern for the keys of lists, streams and sorted sets that reports may reveal.
-/// If empty, no keys are revealed.
-pub const PUBLIC_QUEUES: &str = "public-queues";
-/// The [`Prefixes`](super::Prefixes) of the queues for which pops in doubt are undone
-/// automatically, by putting the elements back. A blocking pop is *in doubt* if the client's node
-/// never reported whether the reply was delivered.
-pub const RETURN_IN_DOUBT: &str = "return-in-doubt";
-/// The name under which Sentinel clients look up their master.
-pub const SENTINEL_NAME: &str = "sentinel-name";
-/// Whether nodes answer `CLUSTER` for Redis Cluster clients.
-pub const CLUSTER_CLIENTS: &str = "cluster-clients";
-/// Whether the cluster serves keys only as a shard. See
-/// [`ClusterSettings::is_vacant`](super::ClusterSettings::is_vacant).
-pub const CLUSTER_ENABLED: &str = "cluster-enabled";
-/// How the leader confirms that it is still the leader before a read: `index` for Raft's read
-/// index, or `lease` for a leader lease.
-pub const READS: &str = "reads";
-/// The time in milliseconds after which an unresponsive voter is removed, or 0 to never remove it.
-pub const DEAD_AFTER: &str = "dead-after";
-/// The destination of scheduled backups, or empty to disable them.
-pub const BACKUP_TO: &str = "backup-to";
-/// The interval between scheduled backups in milliseconds.
-pub const BACKUP_EVERY: &str = "backup-every";
-/// How many scheduled backups are kept.
-pub const KEEP: &str = "keep";
-/// Whether the log is kept alongside the backups.
-pub const KEEP_LOG: &str = "keep-log";
-/// The [`Format`](rdb::Format) of the file that `SYNC` sends.
-pub const RDB_FORMAT: &str = "rdb-format";
-/// How many voters the cluster should have.
-pub const VOTERS: &str = "voters";
+macro_rules! settings {
+    ($($(#[doc = $help:literal])+ $key:ident = $name:literal, $default:literal, $syntax:expr;)+) => {
+        $($(#[doc = $help])+ pub const $key: &str = $name;)+
 
-/// The definition of a cluster setting.
-#[derive(Clone, Copy, Debug)]
-pub struct Setting {
-    /// The setting's name, which is also the name of its node option.
-    pub name: &'static str,
-    /// The default value, in the format used by [`Options`](super::Options).
-    pub default: &'static str,
-    unit: Unit,
+        /// All settings, in display order.
+        pub const ALL: &[Setting] = &[$(
+            Setting { name: $name, help: concat!($($help),+), default: $default, syntax: $syntax }
+        ),+];
+    };
 }
 
+settings! {
+    /// Require clients to log in as one of the users in FILE. Each line is `name:password` or
+    /// `name:password:prefix:r`
+    AUTH_FILE = "auth-file", "", Users;
+    /// Whether clients must use TLS: false, true or client-cert
+    REQUIRE_TLS = "require-tls", "false", Text(parsers::required_tls);
+    /// Memory limit for keys and values, e.g. 512m or 2g. A number without a unit is in MiB; 0: no
+    /// limit
+    MEMORY_LIMIT = "memory-limit", "0", Bytes(memory_limit);
+    /// What to do at the memory limit: `none` refuses writes; `lru`, `lfu`, `lrm` and `random`
+    /// evict keys like the corresponding `allkeys-` policies of Redis. With the prefix `volatile-`,
+    /// they evict only keys with a TTL. `volatile-ttl` evicts the keys that expire first
+    EVICT = "evict", "none", Text(normalized::<EvictionPolicy>);
+    /// Maximum size of a value, e.g. 512k or 2m, up to 8m. Applies to Redis clients only if set
+    /// explicitly
+    MAX_ITEM_SIZE = "max-item-size", "1m", Bytes(parsers::item_size);
+    /// Memory for the history of recent changes, from which watches can resume: 16k to 1g, or 0 to
+    /// disable watches. If this is not set, the history has no values until the first watch
+    HISTORY_SIZE = "history-size", "32m", Bytes(parsers::history_size);
+    /// CPU time limit for the scripts of one transaction
+    SCRIPT_TIME = "script-time", "60s", Time(parsers::script_time);
+    /// Classes of keyspace notifications to publish, using Redis's letters, e.g. Ex; empty: none
+    NOTIFY_KEYSPACE_EVENTS = "notify-keyspace-events", "", Text(parsers::keyspace_events);
+    /// `SCAN`-style pattern for the keys of lists, streams and sorted sets that reports may reveal;
+    /// empty: none
+    PUBLIC_QUEUES = "public-queues", "", Text(parsers::pattern);
+    /// Prefixes of the queues whose pops in doubt are undone automatically. A blocking pop is *in
+    /// doubt* if the client's node never reported whether the reply was delivered
+    RETURN_IN_DOUBT = "return-in-doubt", "", Text(normalized::<Prefixes>);
+    /// Name under which Sentinel clients look up their master
+    SENTINEL_NAME = "sentinel-name", "mymaster", Text(parsers::sentinel_name);
+    /// Whether nodes reply to `CLUSTER` for Redis Cluster clients
+    CLUSTER_CLIENTS = "cluster-clients", "false", Switch;
+    /// Serve keys only as a shard: reply with CLUSTERDOWN until `store shards form` has made the
+    /// cluster one. This keeps a shard that has lost its data from serving as an empty cluster
+    CLUSTER_ENABLED = "cluster-enabled", "no", Switch;
+    /// How the leader confirms reads: `index` checks with a majority for each read; `lease` skips
+    /// that check, but relies on the machines' clocks
+    READS = "reads", "index", Text(parsers::reads);
+    /// Remove a voter that has been unreachable for this long, provided that three voters remain
+    /// (two if you set this option explicitly); 0: never
+    DEAD_AFTER = "dead-after", "30s", Time(duration);
+    /// Write scheduled backups to this directory or to s3://BUCKET/PREFIX. Hosts that do not share
+    /// the directory each write their own; empty: no scheduled backups
+    BACKUP_TO = "backup-to", "", Text(verbatim);
+    /// Interval between scheduled backups, at least 1s
+    BACKUP_EVERY = "backup-every", "1h", Time(period);
+    /// Number of scheduled backups to keep
+    KEEP = "keep", "24", Count(count);
+    /// Keep old log entries for `store restore --until`. They are stored with the scheduled
+    /// backups. Without scheduled backups, the entire log stays in the server's directory; `=false`
+    /// turns this off
+    KEEP_LOG = "keep-log", "false", Switch;
+    /// Format of the RDB files that the store writes
+    RDB_FORMAT = "rdb-format", "redis", Text(normalized::<rdb::Format>);
+    /// Number of voters that the cluster should have
+    VOTERS = "voters", "", Count(parsers::servers);
+}
+
+/// The declaration of a cluster setting: one row of the table.
 #[derive(Clone, Copy, Debug)]
-enum Unit {
-    Text,
-    Bytes,
-    Milliseconds,
+pub struct Setting {
+    /// The setting's name, which is also the name of its option if it has one.
+    pub name: &'static str,
+    /// What the setting does.
+    pub help: &'static str,
+    /// The default as an operator would type it. [`default_of`] returns its stored form.
+    pub default: &'static str,
+    syntax: Syntax,
+}
+
+type Parser<T> = fn(&str) -> Result<T, String>;
+
+/// How a value is parsed, stored and displayed.
+#[derive(Clone, Copy, Debug)]
+enum Syntax {
+    /// Stored as `true` or `false`.
+    Switch,
+    Count(Parser<usize>),
+    /// Stored as a number of bytes.
+    Bytes(Parser<u64>),
+    /// Stored as a number of milliseconds.
+    Time(Parser<Duration>),
+    Text(Parser<String>),
+    /// Typed as the path of a users file, which the caller replaces with a copy that has one
+    /// [`StoredUser`](super::StoredUser) per line.
     Users,
 }
 
-const fn setting(name: &'static str, default: &'static str, unit: Unit) -> Setting {
-    Setting { name, default, unit }
+impl Setting {
+    /// Looks up a setting by name.
+    pub const fn named(name: &str) -> Option<&'static Setting> {
+        let mut rest = ALL;
+        while let [setting, others @ ..] = rest {
+            if setting.name.eq_ignore_ascii_case(name) {
+                return Some(setting);
+            }
+            rest = others;
+        }
+        None
+    }
+
+    /// Converts a value that an operator has typed to the form that the cluster stores, in which
+    /// equal values have equal text. A path is returned unchanged.
+    ///
+    /// # Errors
+    /// Returns the reason if the value is invalid.
+    pub fn parse(&self, text: &str) -> Result<String, String> {
+        Ok(match self.syntax {
+            Switch => switch(text)?.to_string(),
+            Count(parse) => parse(text)?.to_string(),
+            Bytes(parse) => parse(text)?.to_string(),
+            Time(parse) => parse(text)?.as_millis().to_string(),
+            Text(parse) => parse(text)?,
+            Users => text.to_owned(),
+        })
+    }
 }
 
-/// All settings, in display order.
-pub const ALL: [Setting; 21] = [
-    setting(AUTH_FILE, "", Unit::Users),
-    setting(REQUIRE_TLS, "false", Unit::Text),
-    setting(MEMORY_LIMIT, "0", Unit::Bytes),
-    setting(EVICT, "none", Unit::Text),
-    setting(MAX_ITEM_SIZE, "1048576", Unit::Bytes),
-    setting(HISTORY_SIZE, "33554432", Unit::Bytes),
-    setting(SCRIPT_TIME, "60000", Unit::Milliseconds),
-    setting(NOTIFY_KEYSPACE_EVENTS, "", Unit::Text),
-    setting(PUBLIC_QUEUES, "", Unit::Text),
-    setting(RETURN_IN_DOUBT, "", Unit::Text),
-    setting(SENTINEL_NAME, "mymaster", Unit::Text),
-    setting(CLUSTER_CLIENTS, "false", Unit::Text),
-    setting(CLUSTER_ENABLED, "false", Unit::Text),
-    setting(READS, "index", Unit::Text),
-    setting(DEAD_AFTER, "30000", Unit::Milliseconds),
-    setting(BACKUP_TO, "", Unit::Text),
-    setting(BACKUP_EVERY, "3600000", Unit::Milliseconds),
-    setting(KEEP, "24", Unit::Text),
-    setting(KEEP_LOG, "false", Unit::Text),
-    setting(RDB_FORMAT, "redis", Unit::Text),
-    setting(VOTERS, "", Unit::Text),
-];
-
-fn find(name: &str) -> Option<&'static Setting> {
-    ALL.iter().find(|setting| setting.name == name)
-}
-
-/// Returns the default value of a setting.
-pub fn default(name: &str) -> &'static str {
-    find(name).map_or("", |setting| setting.default)
+/// Returns the default of a setting in its stored form, which is empty if there is none.
+pub fn default_of(name: &str) -> &'static str {
+    static STORED: LazyLock<BTreeMap<&str, String>> = LazyLock::new(|| {
+        let stored = |it: &Setting| (it.name, it.parse(it.default).expect("defaults are valid"));
+        ALL.iter().filter(|it| !it.default.is_empty()).map(stored).collect()
+    });
+    STORED.get(name).map_or("", String::as_str)
 }
 
 /// Formats a setting's value for display, in the form that an operator would type. For users, only
 /// their number is shown.
 pub(super) fn format_value(name: &str, value: &str) -> String {
-    match (find(name).map_or(Unit::Text, |setting| setting.unit), value.parse::<u64>()) {
+    match (Setting::named(name).map(|setting| setting.syntax), value.parse::<u64>()) {
         _ if value.is_empty() => "none".to_owned(),
         _ if name == REDIS_CONF => format!("{} lines about permissions", value.lines().count()),
-        (Unit::Users, _) if [TOO_MANY_USERS, UNHASHED_USERS].contains(&value) => value.to_owned(),
-        (Unit::Users, _) => {
+        (Some(Users), _) if [TOO_MANY_USERS, UNHASHED_USERS].contains(&value) => value.to_owned(),
+        (Some(Users), _) => {
             match BTreeSet::from_iter(value.lines().map(|line| line.split(':').next())).len() {
                 1 => "1 user".to_owned(),
                 count => format!("{count} users"),
             }
         }
         // Always include a unit, because a memory limit without one is read as MiB.
-        (Unit::Bytes, Ok(bytes @ 1..)) => memory_limit_text(bytes),
-        (Unit::Milliseconds, Ok(ms @ 1..)) => format_exact_duration(Duration::from_millis(ms)),
+        (Some(Bytes(_)), Ok(bytes @ 1..)) => memory_limit_text(bytes),
+        (Some(Time(_)), Ok(ms @ 1..)) => format_exact_duration(Duration::from_millis(ms)),
         _ => value.to_owned(),
     }
 }

@@ -1,19 +1,15 @@
 //! Cluster settings, which must be the same on all nodes.
 //!
 //! Settings are replicated state. A [`Change`] is a log entry, and [`ClusterSettings`] are stored
-//! in checkpoints and backups. A node takes the value of a setting from the first of these sources
-//! that provides one:
+//! in checkpoints and backups. The cluster has at most one value for each setting, and that value
+//! takes precedence over a node's own option. It comes from one of three [sources](Source):
 //!
-//! 1. A value that an operator set with `store config set`.
-//! 2. A value that the cluster *adopted* because a majority of the voters were started with that
-//!    option.
-//! 3. A value that a client set with `CONFIG SET`. This also overrides a value adopted from
-//!    redis.conf.
-//! 4. The node's own option.
-//! 5. The default.
+//! - An operator's `store config set` replaces any value, and only an operator can replace it.
+//! - The cluster *adopts* an option with which a majority of the voters were started.
+//! - A client's `CONFIG SET` replaces only the default or a value that came from redis.conf.
 //!
 //! A node whose own option differs from the cluster's value has a [`Conflict`]. Users and
-//! certificates are exceptions to this order: a node's own files always apply on that node, so no
+//! certificates are exceptions: a node's own files always apply on that node, so no
 //! setting can open a port that the node's options have restricted.
 
 mod catalog;
@@ -36,12 +32,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-pub use catalog::{
-    ALL, AUTH_FILE, BACKUP_EVERY, BACKUP_TO, CLUSTER_CLIENTS, CLUSTER_ENABLED, DEAD_AFTER, EVICT,
-    HISTORY_SIZE, KEEP, KEEP_LOG, MAX_ITEM_SIZE, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS,
-    PUBLIC_QUEUES, RDB_FORMAT, READS, REQUIRE_TLS, RETURN_IN_DOUBT, SCRIPT_TIME, SENTINEL_NAME,
-    Setting, VOTERS, default as default_of,
-};
+pub use catalog::*;
 pub use directives::setting_for;
 pub use eviction::{EvictionOrder, EvictionPolicy};
 pub use passwords::{FILE_PASSWORDS, FilePasswords};
@@ -355,7 +346,7 @@ impl ClusterSettings {
     }
 
     pub(crate) fn value_or_default(&self, name: &str) -> &str {
-        self.entry(name).map_or_else(|| catalog::default(name), |entry| &entry.value)
+        self.entry(name).map_or_else(|| default_of(name), |entry| &entry.value)
     }
 
     /// Returns whether an operator has set `name`. A client's `CONFIG SET` does not count.

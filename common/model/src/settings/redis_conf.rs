@@ -10,7 +10,7 @@
 use super::directives::{Directive, setting_for};
 use super::{
     AUTH_FILE, Change, ClusterSettings, EVICT, EvictionPolicy, Options, RESTORED, Source,
-    UNHASHED_USERS, catalog,
+    UNHASHED_USERS, default_of,
 };
 
 /// The setting that holds the directives about permissions, as a [`RedisConf`].
@@ -142,7 +142,7 @@ impl ClusterSettings {
     /// may override it.
     pub fn is_from_file(&self, name: &str, value: &str) -> bool {
         self.file_value(name)
-            .is_some_and(|it| value == if it.is_empty() { catalog::default(name) } else { it })
+            .is_some_and(|it| value == if it.is_empty() { default_of(name) } else { it })
     }
 
     /// Returns the value that the servers' redis.conf has for `name`, as recorded by the cluster.

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::catalog::format_value;
 use super::{
     ALL, AUTH_FILE, ClusterSettings, IN_FILE, Options, REQUIRE_TLS, STOPPED_RIVALS, Source, VOTERS,
+    default_of,
 };
 
 /// The settings section of a server's report.
@@ -128,11 +129,12 @@ impl ClusterSettings {
     /// `options`.
     pub fn shown(&self, node: &str, options: &Options) -> Vec<Shown> {
         let rows = ALL.iter().map(|setting| {
-            let own = options.get(setting.name).filter(|own| *own != setting.default);
+            let default = default_of(setting.name);
+            let own = options.get(setting.name).filter(|own| *own != default);
             let (value, source) = match (self.entry(setting.name), own) {
                 (Some(entry), _) => (&*entry.value, entry.source.in_words()),
                 (None, Some(own)) => (&**own, format!("an option of {node}, not of the cluster")),
-                (None, None) => (setting.default, "default".to_owned()),
+                (None, None) => (default, "default".to_owned()),
             };
             let value = format_value(setting.name, value).replace(char::is_control, " ");
             Shown { name: setting.name.to_owned(), value, source }
@@ -158,7 +160,7 @@ impl ClusterSettings {
         let is_waived = |name: &str| {
             [AUTH_FILE, REQUIRE_TLS].contains(&name)
                 && self.is_set_by_operator(name)
-                && self.value_or_default(name) == super::catalog::default(name)
+                && self.value_or_default(name) == default_of(name)
         };
         let conflicting = self
             .differing_options(options)

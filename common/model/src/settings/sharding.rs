@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::vacancy::VACANT_LAYOUT;
 use super::{
     ALL, AUTH_FILE, BACKUP_TO, BY_CLIENT, CLUSTER_CLIENTS, CLUSTER_ENABLED, ClusterSettings,
-    MAX_ITEM_SIZE, PasswordHash, SENTINEL_NAME, VOTERS,
+    MAX_ITEM_SIZE, PasswordHash, SENTINEL_NAME, VOTERS, default_of,
 };
 use crate::operation::Db;
 use crate::shards::{Layout, ShardId, Stage, slot_of};
@@ -108,7 +108,7 @@ impl ClusterSettings {
     /// [`ClusterSettings::optional_fingerprints`], because each cluster has salts of its own.
     pub fn fingerprints(&self) -> BTreeMap<String, u64> {
         let compared = ALL.iter().filter(|it| !NOT_COMPARED.contains(&it.name));
-        let changed = compared.filter(|it| self.value_or_default(it.name) != it.default);
+        let changed = compared.filter(|it| self.value_or_default(it.name) != default_of(it.name));
         let settings = changed.map(|it| (it.name, self.value_or_default(it.name)));
         // Include the parameters from `CONFIG SET` that have no setting of their own.
         let parameters = (self.entries.iter())

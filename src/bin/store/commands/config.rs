@@ -16,13 +16,9 @@ use host::operator::settings::{self, Values, fetch_status};
 use host::operator::shards::Scope;
 use host::operator::{Cluster, access};
 use host::output::{CommandResult, Failure, complain, say, table};
-use model::limits::MAX_PATTERN_BYTES;
-use model::limits::MAX_SCRIPT_TIME;
 use model::settings::{
-    ALL, AUTH_FILE, BACKUP_TO, CLUSTER_CLIENTS, ClusterSettings, Conflict, DEFAULT_USER,
-    KeyspaceEvents, NOTIFY_KEYSPACE_EVENTS, PUBLIC_QUEUES, Prefixes, RDB_FORMAT, REQUIRE_TLS,
-    RETURN_IN_DOUBT, RequiredTls, SCRIPT_TIME, SENTINEL_NAME, Shown, Source, TOO_MANY_USERS, USER,
-    VOTERS, backup_place_of_shard,
+    ALL, AUTH_FILE, BACKUP_TO, ClusterSettings, Conflict, DEFAULT_USER, Setting, Shown, Source,
+    TOO_MANY_USERS, USER, VOTERS, backup_place_of_shard,
 };
 use serde_json::json;
 
@@ -106,15 +102,14 @@ fn canonical_name(typed: &str) -> CommandResult<&'static str> {
     })
 }
 
-/// Parses the value of a setting, with the same syntax as its option if it has one, and returns the
-/// form that the cluster stores.
+/// Parses the value of a setting, and returns the form that the cluster stores.
 fn parse_value(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String> {
     let wrong = |why: &str| Failure::usage(format!("{name} cannot be {value:?}: {why}"));
+    let setting = Setting::named(name).ok_or_else(|| wrong("`store user add NAME` adds one"))?;
+    // An empty value is displayed as `none`, so accept that too.
+    let may_be_empty = setting.default.is_empty() && name != VOTERS;
     match name {
-        USERS => Err(wrong("`store user add NAME` adds one")),
-        AUTH_FILE | BACKUP_TO | NOTIFY_KEYSPACE_EVENTS | PUBLIC_QUEUES | RETURN_IN_DOUBT
-            if ["", "none"].contains(&&*value.trim().to_lowercase()) =>
-        {
+        _ if may_be_empty && ["", "none"].contains(&&*value.trim().to_lowercase()) => {
             Ok(String::new())
         }
         AUTH_FILE => {
@@ -126,46 +121,13 @@ fn parse_value(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<
                 copy => Ok(copy),
             }
         }
-        REQUIRE_TLS => match base::input::boolean(value) {
-            Ok(is_required) => Ok(is_required.to_string()),
-            Err(_) => Ok(value.parse::<RequiredTls>().map_err(|why| wrong(&why))?.to_string()),
-        },
-        SCRIPT_TIME => match base::input::duration(value).map_err(|why| wrong(&why))? {
-            time if time.as_millis() >= 10 && time <= MAX_SCRIPT_TIME => {
-                Ok(time.as_millis().to_string())
-            }
-            _ => Err(wrong("write a duration from 10ms to 60s")),
-        },
-        PUBLIC_QUEUES if value.len() > MAX_PATTERN_BYTES => {
-            Err(wrong(&format!("a pattern has at most {MAX_PATTERN_BYTES} bytes")))
-        }
-        PUBLIC_QUEUES => Ok(value.to_owned()),
-        RETURN_IN_DOUBT => Ok(value.parse::<Prefixes>().map_err(wrong)?.to_string()),
-        RDB_FORMAT => Ok(value.parse::<model::rdb::Format>().map_err(wrong)?.to_string()),
-        CLUSTER_CLIENTS => Ok(base::input::boolean(value).map_err(|why| wrong(&why))?.to_string()),
-        SENTINEL_NAME => {
-            let is_plain = |char: char| char.is_ascii_alphanumeric() || ".-_".contains(char);
-            match value.trim() {
-                name if (1..=128).contains(&name.len()) && name.chars().all(is_plain) => {
-                    Ok(name.to_owned())
-                }
-                _ => Err(wrong("write up to 128 letters, digits, dots, dashes and underscores")),
-            }
-        }
-        NOTIFY_KEYSPACE_EVENTS => {
-            Ok(value.trim().parse::<KeyspaceEvents>().map_err(wrong)?.to_string())
-        }
-        VOTERS => match value.trim().parse::<u8>() {
-            Ok(count @ 1..=64) => Ok(count.to_string()),
-            _ => Err(wrong("write a number from 1 to 64")),
-        },
-        name => {
+        // The option makes a path absolute and validates a URL.
+        BACKUP_TO => {
             let mut typed = Config::default();
-            options::find(name)
-                .map(|option| typed.parse(option, value, Origin::CommandLine))
-                .transpose()?;
-            typed.settings().remove(name).ok_or_else(|| wrong("it has no option"))
+            typed.parse(&options::BACKUP_TO, value, Origin::CommandLine)?;
+            Ok(typed.text(options::BACKUP_TO).unwrap_or_default().to_owned())
         }
+        _ => setting.parse(value).map_err(|why| wrong(&why)),
     }
 }
 
@@ -206,9 +168,7 @@ fn show_options(cluster: &Cluster) -> CommandResult {
     for node in cluster.data_dir().nodes()?.into_iter().filter(|_| cluster.is_from_data_dir()) {
         let given =
             node.settings_or_warn().and_then(|it| it.options()?.config().ok()).unwrap_or_default();
-        for (option, value) in given
-            .iter()
-            .filter(|(it, _)| !it.is_hidden && ALL.iter().all(|setting| setting.name != it.name))
+        for (option, value) in given.iter().filter(|(it, _)| !it.is_hidden && it.setting.is_none())
         {
             let row = [option.name, &value.text, value.origin.name()].map(str::to_owned);
             nodes_by_value.entry(row).or_default().push(node.name.clone());
