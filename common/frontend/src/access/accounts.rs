@@ -10,14 +10,15 @@ use std::sync::Arc;
 use model::commands::acl::{Password, Renames, User};
 use model::settings::{ClusterSettings, DEFAULT_USER, RedisConf, USER};
 
+use super::account::UserPermissions;
 use super::hashing::PasswordCheck;
-use super::users::{UserPermissions, Users};
+use super::users_file::UsersFile;
 
 /// The users that a port currently accepts.
 pub(crate) struct Accounts {
     with_rules: BTreeMap<Vec<u8>, Arc<Account>>,
     /// The users without ACL rules, plus the salted passwords of the users in `with_rules`.
-    logins: Users,
+    logins: UsersFile,
     /// Whether the last change to the user `default` came from a client's command, as opposed to a
     /// file. Only in that case do anonymous clients stay connected when `default` gets a password.
     is_default_by_client: bool,
@@ -35,7 +36,7 @@ impl Accounts {
     /// `None` if access is unrestricted. Parsed rules and cached password checks are reused from
     /// `before` where they still apply.
     pub(super) fn effective(
-        (file, own): (Option<&Users>, RedisConf<'_>),
+        (file, own): (Option<&UsersFile>, RedisConf<'_>),
         settings: &ClusterSettings,
         before: Option<&Accounts>,
     ) -> Option<Accounts> {
@@ -51,7 +52,7 @@ impl Accounts {
         // A users file requires a login, unless it only defines `default` and the cluster's copy
         // has that user too. Such a file acts like `requirepass`, so the settings decide.
         let is_default = |name: &[u8]| name == DEFAULT_USER.as_bytes();
-        let is_requirepass = |file: &Users| {
+        let is_requirepass = |file: &UsersFile| {
             file.permissions().all(|it| is_default(&it.name))
                 && settings.file_users().any(|it| is_default(&it.name))
         };
@@ -83,7 +84,7 @@ impl Accounts {
 
         // ACL rules replace any other definition of a user with the same name.
         let old_logins = before.map(|it| &it.logins);
-        let mut logins = Users::effective(file, settings, old_logins);
+        let mut logins = UsersFile::effective(file, settings, old_logins);
         logins.restrict(|name| !users.contains_key(name), &renames);
         let mut with_rules = BTreeMap::new();
         for (name, stored) in users {
@@ -250,7 +251,7 @@ mod tests {
     const CLOSED: &str = "user default 0\ton\t+get";
     const APP: &str = "user app 0\ton\tnopass";
 
-    fn accounts(file: Option<&Users>, own: &str, shared: &str) -> Accounts {
+    fn accounts(file: Option<&UsersFile>, own: &str, shared: &str) -> Accounts {
         let mut settings = ClusterSettings::default();
         settings.apply(1, settings.adoption([(REDIS_CONF.into(), shared.into())].into()));
         Accounts::effective((file, RedisConf(own)), &settings, None).unwrap()
@@ -266,7 +267,7 @@ mod tests {
             settings.apply(settings.version() + 1, change);
         };
         let port = |settings: &ClusterSettings, line: &[u8]| {
-            let file = Users::parse(Path::new("users"), line).unwrap().0;
+            let file = UsersFile::parse(Path::new("users"), line).unwrap().0;
             Accounts::effective((Some(&file), RedisConf("")), settings, None).unwrap()
         };
         let mut settings = ClusterSettings::default();
@@ -293,7 +294,7 @@ mod tests {
 
     #[test]
     fn login_is_required_if_local_files_or_cluster_require_it() {
-        let file = Users::parse(Path::new("users"), b"default:pw").unwrap().0;
+        let file = UsersFile::parse(Path::new("users"), b"default:pw").unwrap().0;
         for (file, own, shared, is_open) in [
             (None, APP, OPEN, true),
             (None, APP, CLOSED, false),

@@ -13,7 +13,7 @@ use model::settings::{
 };
 
 use super::accounts::Accounts;
-use super::users::Users;
+use super::users_file::UsersFile;
 
 /// The effective requirements for clients without the cluster key.
 #[derive(Clone, Default)]
@@ -36,7 +36,7 @@ impl EffectiveRules {
     /// directives, and `tls` is the level of TLS that its files provide.
     pub(super) fn next(
         &self,
-        (own, conf): (Option<&Users>, RedisConf<'_>),
+        (own, conf): (Option<&UsersFile>, RedisConf<'_>),
         tls: RequiredTls,
         settings: &ClusterSettings,
     ) -> Self {

@@ -25,10 +25,10 @@ use model::limits::MAX_LINE_BYTES;
 use model::transaction::Scope;
 use protocol::{Login, Notice};
 
+use super::account::UserPermissions;
 use super::accounts::Accounts;
 use super::effective_rules::{EffectiveRules, SharedRules};
 use super::hashing::PasswordCheck;
-use super::users::UserPermissions;
 
 /// The authentication state of one connection. If the port has no users, every request passes.
 #[derive(Default)]

@@ -25,6 +25,7 @@
 //! rules remain. Existing connections stay open unless the new rules would not admit them
 //! (`gate.rs`).
 
+mod account;
 mod accounts;
 mod announced;
 mod client_address;
@@ -42,7 +43,7 @@ mod settings;
 mod tests;
 mod tls;
 mod unix_socket;
-mod users;
+mod users_file;
 
 use std::collections::HashSet;
 use std::io;
@@ -77,7 +78,7 @@ use effective_rules::SharedRules;
 use entrances::Entrance;
 use settings::UsersFileHasher;
 use tls::{Expiries, Tls};
-use users::Users;
+use users_file::UsersFile;
 
 pub use announced::AnnounceOptions;
 pub use client_address::ClientAddress;
@@ -136,7 +137,7 @@ impl AccessFiles {
 /// The parsed contents of the access files.
 #[derive(Default)]
 struct FileRules {
-    users: Option<Arc<Users>>,
+    users: Option<Arc<UsersFile>>,
     tls: Option<Arc<rustls::ServerConfig>>,
     /// The raw contents of the files, used to detect changes.
     bytes: Vec<Vec<u8>>,
@@ -491,7 +492,7 @@ impl FileRules {
         let mut rules = FileRules::default();
         if let Some(path) = &files.users {
             let bytes = text_file::read(path)?;
-            let (users, warnings) = Users::parse(path, &bytes)?;
+            let (users, warnings) = UsersFile::parse(path, &bytes)?;
             rules.users = Some(Arc::new(users));
             rules.bytes.push(bytes);
             rules.warnings.extend(warnings.iter().map(FileError::to_string));

@@ -22,9 +22,10 @@ use model::settings::{
 };
 use tokio::sync::{oneshot, watch};
 
+use super::account::UserPermissions;
 use super::effective_rules::Subscription;
 use super::hashing::{LoginDigest, login_digest};
-use super::users::{UserPermissions, Users};
+use super::users_file::UsersFile;
 use super::{Access, AccessError, AccessFiles};
 
 /// If a server's users file has at most this many users, the server hashes their passwords before
@@ -47,7 +48,7 @@ impl AccessFiles {
 /// # Errors
 /// Fails if the file cannot be read or parsed.
 pub fn hashed_users_file(file: &Path, cluster: ClusterId) -> Result<String, AccessError> {
-    let (users, _) = Users::parse(file, &text_file::read(file)?)?;
+    let (users, _) = UsersFile::parse(file, &text_file::read(file)?)?;
     let copy = UsersFileHasher::default().hashed_copy(
         &users,
         (cluster, &ClusterSettings::default()),
@@ -314,14 +315,14 @@ impl Access {
 // A hash from `store config set auth-file` is kept too, because it may have another shard's salt.
 
 /// Returns the users that have plaintext passwords, in the order of the lines of the hashed copy.
-fn in_order_of_copy(users: &Users) -> Vec<(&UserPermissions, &[u8])> {
+fn in_order_of_copy(users: &UsersFile) -> Vec<(&UserPermissions, &[u8])> {
     let mut users: Vec<_> = users.with_passwords().collect();
     users.sort_by_key(|(rights, _)| &rights.name);
     users
 }
 
 /// Pairs each hash in `copy`, the hashed copy of `users`, with its password.
-fn file_passwords(users: &Users, copy: &str) -> FilePasswords {
+fn file_passwords(users: &UsersFile, copy: &str) -> FilePasswords {
     let mut all = FilePasswords::default();
     let stored = copy.lines().map_while(|line| line.parse::<StoredUser>().ok());
     for (stored, (_, password)) in stored.zip(in_order_of_copy(users)) {
@@ -343,7 +344,7 @@ impl UsersFileHasher {
     /// is needed and `may_hash` returns false.
     pub(super) fn hashed_copy(
         &mut self,
-        users: &Users,
+        users: &UsersFile,
         (cluster, settings): (ClusterId, &ClusterSettings),
         may_hash: impl Fn() -> bool,
     ) -> Option<String> {

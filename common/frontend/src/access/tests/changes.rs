@@ -116,7 +116,7 @@ fn copier_keeps_cheap_hashes_and_hashes_new_passwords_at_full_cost() {
     let settings = set_users(&Access::default(), &old);
     let mut copier = UsersFileHasher::default();
     let mut copy = |text: &str, may_hash| {
-        let users = Users::parse(Path::new("users"), text.as_bytes()).unwrap().0;
+        let users = UsersFile::parse(Path::new("users"), text.as_bytes()).unwrap().0;
         copier.hashed_copy(&users, (ClusterId(1), &settings), || may_hash)
     };
     assert_eq!(copy("a:1\nb:2", false), Some(old.join("\n")));

@@ -17,7 +17,7 @@ fn login(words: &str) -> String {
 }
 
 fn warnings(text: &str) -> Vec<String> {
-    let (_, warnings) = Users::parse(Path::new("users"), text.as_bytes()).unwrap();
+    let (_, warnings) = UsersFile::parse(Path::new("users"), text.as_bytes()).unwrap();
     warnings.iter().map(ToString::to_string).collect()
 }
 
@@ -86,7 +86,7 @@ fn ambiguous_users_line_is_read_as_prefix_with_a_warning() {
         assert!(warning.starts_with("users: line 2: the password ends at the second colon"));
         assert!(warning.contains("name:password:prefix:rw") && warning.contains("pass\\:word"));
         assert!(!warning.contains("hunter") && !warning.contains("two"), "{warning}");
-        let (users, _) = Users::parse(Path::new("users"), text.as_bytes()).unwrap();
+        let (users, _) = UsersFile::parse(Path::new("users"), text.as_bytes()).unwrap();
         assert!(users.log_in(b"app", b"hunter").is_some());
         // Logging in with the password and prefix joined, as memcached would read them, must fail.
         assert!(users.log_in(b"app", &line.as_bytes()[4..]).is_none());
@@ -108,7 +108,7 @@ fn unusable_users_lines_produce_warnings() {
 
 #[test]
 fn a_user_logs_in_with_stray_blanks_or_without_them() {
-    let parse = |text: &str| Users::parse(Path::new("users"), text.as_bytes()).unwrap().0;
+    let parse = |text: &str| UsersFile::parse(Path::new("users"), text.as_bytes()).unwrap().0;
     for line in
         ["alice:secret ", "alice:secret\t", "alice: secret", "  alice:secret", "alice :secret"]
     {
@@ -127,7 +127,7 @@ fn a_user_logs_in_with_stray_blanks_or_without_them() {
 #[test]
 fn empty_lines_and_comments_may_have_blanks() {
     let text = "a:1\r \t\r  # old:2\rb:3::r \r";
-    let (users, warnings) = Users::parse(Path::new("users"), text.as_bytes()).unwrap();
+    let (users, warnings) = UsersFile::parse(Path::new("users"), text.as_bytes()).unwrap();
     assert!(warnings.is_empty());
     assert!(users.log_in(b"a", b"1").is_some_and(|rights| rights.scope.has_all_permissions()));
     assert!(users.log_in(b"b", b"3").is_some_and(|rights| !rights.may_write()));

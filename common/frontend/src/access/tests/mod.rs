@@ -28,11 +28,11 @@ shop:pw1:shop/\n\
 reports:pw2:shop/:r\n\
 odd:pass\\:word::rw\n";
 
-fn users() -> Users {
-    Users::parse(Path::new("users"), USERS.as_bytes()).unwrap().0
+fn users() -> UsersFile {
+    UsersFile::parse(Path::new("users"), USERS.as_bytes()).unwrap().0
 }
 
-impl users::UserPermissions {
+impl account::UserPermissions {
     fn allow(&self, request: &Request) -> bool {
         request.clone().authorize(&self.scope).is_ok()
     }
@@ -109,7 +109,7 @@ fn malformed_users_file_is_rejected_with_line_number() {
         ),
         ("a:b:c:r:d", "users: line 1: too many fields; write a colon in a password as \\:"),
     ] {
-        let error = Users::parse(Path::new("users"), text.as_bytes()).err().unwrap();
+        let error = UsersFile::parse(Path::new("users"), text.as_bytes()).err().unwrap();
         assert_eq!(error.to_string(), why, "{text:?}");
     }
 }

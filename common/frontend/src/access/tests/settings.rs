@@ -88,7 +88,7 @@ async fn auth_closes_connection_instead_of_wrongpass_while_settings_are_unknown(
 #[test]
 fn users_copy_depends_only_on_users_and_cluster_id() {
     let copy = |text: &str, cluster| {
-        let users = Users::parse(Path::new("users"), text.as_bytes()).unwrap().0;
+        let users = UsersFile::parse(Path::new("users"), text.as_bytes()).unwrap().0;
         let cluster = cluster::ids::ClusterId(cluster);
         UsersFileHasher::default().hashed_copy(
             &users,

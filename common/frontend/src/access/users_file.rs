@@ -25,8 +25,8 @@ use bytes::Bytes;
 use model::commands::acl::{self, Renames};
 use model::limits::MAX_LOGIN_BYTES;
 use model::settings::{ClusterSettings, PasswordHash, StoredUser};
-use model::transaction::Scope;
 
+use super::account::UserPermissions;
 use super::hashing::{LoginDigest, PasswordCheck, Verifier, login_digest};
 
 const COLON_HINT: &str = "write a colon in a password as \\:";
@@ -39,7 +39,7 @@ const WHITESPACE_WARNING: &str = "the name or the password begins or ends with a
     with the spaces or without them. Remove them";
 
 /// The logins whose passwords come from a users file or are stored as salted hashes.
-pub(super) struct Users(Vec<User>);
+pub(super) struct UsersFile(Vec<User>);
 
 #[derive(Clone)]
 struct User {
@@ -55,15 +55,6 @@ enum Password {
     Hashed(Arc<Verifier>),
 }
 
-/// The identity and permissions of a user.
-#[derive(PartialEq, Eq, Debug)]
-pub(super) struct UserPermissions {
-    pub(super) name: Vec<u8>,
-    /// See [`acl::User::created`].
-    pub(super) created: u64,
-    pub(super) scope: Scope,
-}
-
 impl User {
     fn plain(name: &[u8], password: &[u8], prefix: &Bytes, writes: bool) -> User {
         let permissions = UserPermissions::confined(name, prefix, writes);
@@ -74,7 +65,7 @@ impl User {
     }
 
     /// Creates a user from the cluster's settings.
-    fn stored(user: StoredUser, before: Option<&Users>) -> User {
+    fn stored(user: StoredUser, before: Option<&UsersFile>) -> User {
         User::hashed(
             UserPermissions::confined(&user.name, &user.prefix, user.writes),
             user.password,
@@ -87,7 +78,7 @@ impl User {
     fn hashed(
         permissions: Arc<UserPermissions>,
         hash: PasswordHash,
-        before: Option<&Users>,
+        before: Option<&UsersFile>,
     ) -> User {
         let known = before
             .and_then(|all| all.verifiers(&permissions.name).find(|it| it.hash == hash).cloned());
@@ -96,7 +87,7 @@ impl User {
     }
 }
 
-impl Users {
+impl UsersFile {
     /// Parses a users file. Returns the users, and warnings about lines that may not work as
     /// intended.
     pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<(Self, Vec<FileError>), FileError> {
@@ -144,7 +135,7 @@ impl Users {
         users.extend(trimmed);
         match users.is_empty() {
             true => Err(FileError::new(path, "there are no users in it")),
-            false => Ok((Users(users), warnings)),
+            false => Ok((UsersFile(users), warnings)),
         }
     }
 
@@ -152,13 +143,13 @@ impl Users {
     /// has none, from the cluster's copy of the file. Users that the cluster has added, removed or
     /// redefined take precedence in either case.
     pub(super) fn effective(
-        own: Option<&Users>,
+        own: Option<&UsersFile>,
         settings: &ClusterSettings,
-        before: Option<&Users>,
-    ) -> Users {
+        before: Option<&UsersFile>,
+    ) -> UsersFile {
         let stored = |user| User::stored(user, before);
-        let Some(Users(own)) = own else {
-            return Users(settings.users().map(stored).collect());
+        let Some(UsersFile(own)) = own else {
+            return UsersFile(settings.users().map(stored).collect());
         };
         let is_replaced =
             |name: &[u8]| settings.overrides_user(name) || settings.has_redefined_user(name);
@@ -166,7 +157,7 @@ impl Users {
         let redefined = settings.file_users().filter(|user| {
             settings.has_redefined_user(&user.name) && !settings.overrides_user(&user.name)
         });
-        Users(own.cloned().chain(redefined.chain(settings.added_users()).map(stored)).collect())
+        UsersFile(own.cloned().chain(redefined.chain(settings.added_users()).map(stored)).collect())
     }
 
     /// Keeps only the users for which `is_wanted` is true, and applies `renames` to their
@@ -183,7 +174,7 @@ impl Users {
         &mut self,
         rights: Arc<UserPermissions>,
         hash: PasswordHash,
-        before: Option<&Users>,
+        before: Option<&UsersFile>,
     ) {
         self.0.push(User::hashed(rights, hash, before));
     }
@@ -269,24 +260,5 @@ fn login_warning(name: &[u8], password: &[u8]) -> Option<&'static str> {
         Some("the name and the password are too long for a login of 1024 bytes: shorten them")
     } else {
         None
-    }
-}
-
-impl UserPermissions {
-    fn confined(name: &[u8], prefix: &[u8], writes: bool) -> Arc<UserPermissions> {
-        UserPermissions::of(name, &acl::User::confined(prefix, writes), &Renames::default())
-    }
-
-    pub(super) fn of(name: &[u8], user: &acl::User, renames: &Renames) -> Arc<UserPermissions> {
-        Arc::new(UserPermissions {
-            name: name.to_vec(),
-            created: user.created,
-            scope: user.scope(name, renames),
-        })
-    }
-
-    /// Returns whether the user may write.
-    pub(super) fn may_write(&self) -> bool {
-        !self.scope.is_read_only
     }
 }
