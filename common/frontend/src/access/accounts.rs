@@ -4,31 +4,24 @@
 //! connection's [gate](super::gate) checks logins against it. There are two sources of redis.conf
 //! directives: the node's *own* file, and the *shared* copy in the cluster's settings.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::commands::acl::{Password, Renames, User};
 use model::settings::{ClusterSettings, DEFAULT_USER, RedisConf, USER};
 
-use super::account::UserPermissions;
-use super::hashing::PasswordCheck;
+use super::account::{Account, UserPermissions};
+use super::hashing::{PasswordCheck, login_digest};
 use super::users_file::UsersFile;
 
 /// The users that a port currently accepts.
 pub(crate) struct Accounts {
-    with_rules: BTreeMap<Vec<u8>, Arc<Account>>,
-    /// The users without ACL rules, plus the salted passwords of the users in `with_rules`.
-    logins: UsersFile,
+    /// Each user's accounts, in the order in which a login tries them. A user with ACL rules has
+    /// exactly one.
+    by_name: BTreeMap<Vec<u8>, Vec<Arc<Account>>>,
     /// Whether the last change to the user `default` came from a client's command, as opposed to a
     /// file. Only in that case do anonymous clients stay connected when `default` gets a password.
     is_default_by_client: bool,
-}
-
-struct Account {
-    user: User,
-    permissions: Arc<UserPermissions>,
-    /// The user's serialized form. The rules are parsed again only when this changes.
-    stored: String,
 }
 
 impl Accounts {
@@ -53,7 +46,7 @@ impl Accounts {
         // has that user too. Such a file acts like `requirepass`, so the settings decide.
         let is_default = |name: &[u8]| name == DEFAULT_USER.as_bytes();
         let is_requirepass = |file: &UsersFile| {
-            file.permissions().all(|it| is_default(&it.name))
+            file.accounts().all(|it| is_default(it.name()))
                 && settings.file_users().any(|it| is_default(&it.name))
         };
         let needs_login =
@@ -82,62 +75,71 @@ impl Accounts {
             users.entry(DEFAULT_USER.as_bytes()).or_insert(&open);
         }
 
+        // The users without ACL rules start from the node's own users file or, if it has none, from
+        // the cluster's copy. Users that the cluster has added, removed or redefined take precedence.
+        let earlier = |name: &[u8]| before.map_or(&[][..], |it| it.named(name));
+        let account = |name: &[u8], user: User| Account::new(name, user, &renames, earlier(name));
+        let is_overridden = |name: &[u8]| settings.overrides_user(name);
+        let in_file = (file.into_iter().flat_map(UsersFile::accounts))
+            .filter(|it| !is_overridden(it.name()) && !settings.has_redefined_user(it.name()))
+            .map(|it| match renames.is_empty() {
+                true => Arc::clone(it),
+                false => Arc::new(account(it.name(), it.user.clone())),
+            });
+        let in_settings = match file {
+            None => Vec::from_iter(settings.users()),
+            Some(_) => (settings.file_users())
+                .filter(|it| settings.has_redefined_user(&it.name) && !is_overridden(&it.name))
+                .chain(settings.added_users())
+                .collect(),
+        };
+        let in_settings = in_settings.iter().map(|it| Arc::new(account(&it.name, it.into())));
+        let mut by_name = BTreeMap::<_, Vec<_>>::new();
+        for it in in_file.chain(in_settings).filter(|it| !users.contains_key(it.name())) {
+            by_name.entry(it.name().to_vec()).or_default().push(it);
+        }
+
         // ACL rules replace any other definition of a user with the same name.
-        let old_logins = before.map(|it| &it.logins);
-        let mut logins = UsersFile::effective(file, settings, old_logins);
-        logins.restrict(|name| !users.contains_key(name), &renames);
-        let mut with_rules = BTreeMap::new();
-        for (name, stored) in users {
+        for (name, rules) in users {
             // Reuse the previous account if its rules and the renames are unchanged. `default` is
             // always rebuilt, because it also depends on `needs_login`.
-            let old = before.and_then(|it| it.with_rules.get(name)).filter(|old| {
-                old.stored == stored
-                    && old
-                        .permissions
-                        .scope
-                        .renames()
-                        .map_or(renames.is_empty(), |it| *it == renames)
+            let old = earlier(name).first().filter(|old| {
+                let old_renames = old.permissions.scope.renames();
+                !is_default(name)
+                    && old.rules.as_deref() == Some(rules)
+                    && old_renames.map_or(renames.is_empty(), |it| *it == renames)
             });
             let new = || {
-                let mut user = User::from_stored(stored)?;
+                let mut user = User::from_stored(rules)?;
                 user.is_nopass &= !(is_default(name) && user.is_enabled && needs_login);
-                let permissions = UserPermissions::of(name, &user, &renames);
-                Some(Arc::new(Account { user, permissions, stored: stored.to_owned() }))
+                Some(Arc::new(Account { rules: Some(rules.to_owned()), ..account(name, user) }))
             };
-            let Some(account) = old.filter(|_| !is_default(name)).cloned().or_else(new) else {
-                continue;
-            };
-
-            // Salted hashes are expensive to check, so they go into `logins`, which caches results.
-            for password in account.user.passwords.iter().filter(|_| account.user.is_enabled) {
-                if let Password::Salted(hash) = password {
-                    logins.add(Arc::clone(&account.permissions), hash.clone(), old_logins);
-                }
-            }
-            with_rules.insert(name.to_vec(), account);
+            by_name.extend(old.cloned().or_else(new).map(|it| (name.to_vec(), vec![it])));
         }
         let default = settings.entry(&format!("{USER}{DEFAULT_USER}"));
-        Some(Accounts {
-            with_rules,
-            logins,
-            is_default_by_client: default.is_some_and(|it| it.source.is_client()),
-        })
+        let is_default_by_client = default.is_some_and(|it| it.source.is_client());
+        Some(Accounts { by_name, is_default_by_client })
     }
 
-    fn account(&self, name: &[u8]) -> Option<(&User, &Arc<UserPermissions>)> {
-        self.with_rules.get(name).map(|it| (&it.user, &it.permissions))
+    fn named(&self, name: &[u8]) -> &[Arc<Account>] {
+        self.by_name.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the accounts of the user `name` that can log in.
+    fn enabled(&self, name: &[u8]) -> impl Iterator<Item = &Arc<Account>> + use<'_> {
+        self.named(name).iter().filter(|it| it.user.is_enabled)
     }
 
     /// Returns whether `name` is a user with ACL rules.
     pub(super) fn has_rules(&self, name: &[u8]) -> bool {
-        self.with_rules.contains_key(name)
+        self.named(name).iter().any(|it| it.rules.is_some())
     }
 
     /// Returns the permissions of a client that has not logged in, or `None` if a login is
     /// required.
     pub(super) fn anonymous(&self) -> Option<Arc<UserPermissions>> {
-        let (user, rights) = self.account(DEFAULT_USER.as_bytes())?;
-        (user.is_enabled && user.is_nopass).then(|| Arc::clone(rights))
+        let open = self.enabled(DEFAULT_USER.as_bytes()).find(|it| it.user.is_nopass)?;
+        Some(Arc::clone(&open.permissions))
     }
 
     /// Returns the permissions that an existing client keeps under these accounts, or `None` if it
@@ -149,93 +151,90 @@ impl Accounts {
         has_logged_in: bool,
     ) -> Option<Arc<UserPermissions>> {
         let (name, created) = old.map_or((DEFAULT_USER.as_bytes(), 0), |it| (&it.name, it.created));
-        let rights = match self.account(name) {
-            // The client never logged in, and no client's command changed `default`.
-            _ if (old.is_none() || !has_logged_in) && !self.is_default_by_client => {
-                return self.anonymous();
-            }
-            // A user that was deleted and created again is a different user.
-            Some((_, rights)) => Some(rights).filter(|it| it.created == created),
-            None => self.logins.find_equivalent(old.filter(|_| has_logged_in)?),
+        // The client never logged in, and no client's command changed `default`.
+        if (old.is_none() || !has_logged_in) && !self.is_default_by_client {
+            return self.anonymous();
+        }
+        // Without ACL rules, the key prefix and the write access must be unchanged.
+        let is_equivalent = |new: &UserPermissions| {
+            old.filter(|_| has_logged_in).is_some_and(|old| {
+                new.scope.prefix == old.scope.prefix
+                    && new.may_write() == old.may_write()
+                    && (new.scope == old.scope || old.scope.has_all_permissions())
+            })
         };
-        rights.cloned()
+        // A user that was deleted and created again is a different user.
+        let kept = self.named(name).iter().find(|it| {
+            it.user.created == created && (it.rules.is_some() || is_equivalent(&it.permissions))
+        })?;
+        Some(Arc::clone(&kept.permissions))
     }
 
     /// Returns the next hash that must be computed before [`Accounts::log_in`] can decide on this
     /// password.
     pub(super) fn password_check(&self, name: &[u8], password: &[u8]) -> Option<PasswordCheck> {
-        self.logins.password_check(name, password).filter(|_| self.log_in(name, password).is_none())
+        let secret = login_digest(name, password);
+        let mut verifiers = self.enabled(name).flat_map(|it| &it.verifiers);
+        let verifier = Arc::clone(verifiers.find(|it| it.known_result(&secret).is_none())?);
+        let check = PasswordCheck { verifier, secret, password: password.to_vec() };
+        self.log_in(name, password).is_none().then_some(check)
     }
 
     /// Returns the permissions of the user `name` if `password` is known to be correct.
     pub(super) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Arc<UserPermissions>> {
-        match self.account(name).filter(|(user, _)| user.is_enabled) {
-            Some((user, rights))
-                if user.is_nopass || user.passwords.contains(&Password::of(password)) =>
-            {
-                Some(Arc::clone(rights))
-            }
-            _ => self.logins.log_in(name, password),
-        }
+        let (unsalted, secret) = (Password::of(password), login_digest(name, password));
+        let account = self.enabled(name).find(|it| {
+            it.user.is_nopass
+                || it.user.passwords.contains(&unsalted)
+                || it.verifiers.iter().any(|it| it.known_result(&secret) == Some(true))
+        })?;
+        Some(Arc::clone(&account.permissions))
     }
 
     /// Returns the user `name` in ACL form.
     pub(crate) fn get(&self, name: &[u8]) -> Option<User> {
-        self.with_rules.get(name).map(|it| it.user.clone()).or_else(|| self.logins.as_acl(name))
+        self.named(name).iter().map(|it| it.user.clone()).reduce(User::merged)
     }
 
-    pub(crate) fn names(&self) -> BTreeSet<&[u8]> {
-        self.with_rules
-            .keys()
-            .chain(self.logins.permissions().map(|it| &it.name))
-            .map(Vec::as_slice)
-            .collect()
+    /// Returns the names of all users in ascending order.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.by_name.keys().map(Vec::as_slice)
     }
 
-    /// Returns one ACL file line for each user with ACL rules.
+    /// Returns an ACL file line for each account. For an account without ACL rules, this is the
+    /// closest equivalent in Redis's rules, without passwords.
     pub(crate) fn acl_lines(&self) -> impl Iterator<Item = Vec<u8>> {
-        let each = self.with_rules.iter();
-        each.map(|(name, it)| {
-            [b"user ", &name[..], b" ", it.user.rules().join(" ").as_bytes()].concat()
+        self.by_name.values().flatten().map(|account| {
+            let rules = match account.rules {
+                Some(_) => account.user.rules().join(" ").into_bytes(),
+                None => equivalent_rules(&account.permissions),
+            };
+            [&b"user "[..], account.name(), b" ", &rules].concat()
         })
     }
 
-    /// Renders an ACL file. Passwords of `default` that are among the `known` plaintexts are
-    /// written as unsalted hashes, which Redis can read.
+    /// Renders an ACL file of the users with ACL rules. Passwords of `default` that are
+    /// among the `known` plaintexts are written as unsalted hashes, which Redis can read.
     pub(crate) fn render_acl_file(&self, known: &[Vec<u8>]) -> String {
-        let lines = self.with_rules.iter().map(|(name, account)| {
-            let mut user = account.user.clone();
+        let with_rules = self.by_name.values().flatten().filter(|it| it.rules.is_some());
+        let lines = with_rules.map(|account| {
+            let (name, mut user) = (account.name(), account.user.clone());
             user.unsalt(if name == DEFAULT_USER.as_bytes() { known } else { &[] });
             format!("user {} {}\n", String::from_utf8_lossy(name), user.rules().join(" "))
         });
         lines.collect()
     }
+}
 
-    /// Returns the closest equivalent ACL line, without passwords, for each user that has no ACL
-    /// rules.
-    pub(crate) fn equivalent_acl_lines(&self) -> impl Iterator<Item = Vec<u8>> {
-        self.logins.permissions().filter(|it| !self.with_rules.contains_key(&it.name)).map(
-            |rights| {
-                let mut pattern = Vec::new();
-                for byte in &rights.scope.prefix {
-                    pattern.extend(b"*?[]\\".contains(byte).then_some(b'\\'));
-                    pattern.push(*byte);
-                }
-                let denied = if rights.may_write() { "" } else { " -@write -publish -spublish" };
-                [
-                    b"user ",
-                    &rights.name[..],
-                    b" on ~",
-                    &pattern,
-                    b"* &",
-                    &pattern,
-                    b"* +@all",
-                    denied.as_bytes(),
-                ]
-                .concat()
-            },
-        )
+/// Returns the rules of Redis that come closest to a key prefix and write access.
+fn equivalent_rules(permissions: &UserPermissions) -> Vec<u8> {
+    let mut pattern = Vec::new();
+    for byte in &permissions.scope.prefix {
+        pattern.extend(b"*?[]\\".contains(byte).then_some(b'\\'));
+        pattern.push(*byte);
     }
+    let denied = if permissions.may_write() { "" } else { " -@write -publish -spublish" };
+    [&b"on ~"[..], &pattern, b"* &", &pattern, b"* +@all", denied.as_bytes()].concat()
 }
 
 #[cfg(test)]

@@ -314,7 +314,7 @@ impl Access {
 // release is kept until its password changes, because other servers may still run that release.
 // A hash from `store config set auth-file` is kept too, because it may have another shard's salt.
 
-/// Returns the users that have plaintext passwords, in the order of the lines of the hashed copy.
+/// Returns the users with their plaintext passwords, in the order of the lines of the hashed copy.
 fn in_order_of_copy(users: &UsersFile) -> Vec<(&UserPermissions, &[u8])> {
     let mut users: Vec<_> = users.with_passwords().collect();
     users.sort_by_key(|(rights, _)| &rights.name);

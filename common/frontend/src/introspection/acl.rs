@@ -54,9 +54,7 @@ pub(super) fn answer(
         ("users", _, None) => bulk_array([DEFAULT_USER]),
         ("users", _, Some(all)) => bulk_array(all.names()),
         ("list", _, None) => bulk_array([OPEN_DEFAULT_USER]),
-        ("list", _, Some(all)) => {
-            bulk_array(BTreeSet::from_iter(all.acl_lines().chain(all.equivalent_acl_lines())))
-        }
+        ("list", _, Some(all)) => bulk_array(BTreeSet::from_iter(all.acl_lines())),
         ("save", ..) => save(access)?,
         ("getuser", [name], _) => find(name).map_or(Reply::Nil, |user| user.describe()),
         ("log", [] | [_], _) => log.answer(arguments.first().copied())?,

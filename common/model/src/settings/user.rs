@@ -32,7 +32,8 @@ const SCHEME: &str = "pbkdf2-sha256";
 /// raised later.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).expect("the iteration count is not zero");
 
-/// A user of the cluster.
+/// The fields of a stored line. For checking logins and permissions, it is converted to an
+/// [ACL user](crate::commands::acl::User).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredUser {
     /// The name that the user logs in with.

@@ -32,6 +32,14 @@ fn users() -> UsersFile {
     UsersFile::parse(Path::new("users"), USERS.as_bytes()).unwrap().0
 }
 
+impl UsersFile {
+    /// Logs in at a port that has only this file.
+    fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Arc<account::UserPermissions>> {
+        let port = Accounts::effective((Some(self), RedisConf("")), &Default::default(), None);
+        port.unwrap().log_in(name, password)
+    }
+}
+
 impl account::UserPermissions {
     fn allow(&self, request: &Request) -> bool {
         request.clone().authorize(&self.scope).is_ok()

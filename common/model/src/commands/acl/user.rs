@@ -9,7 +9,7 @@ use super::names;
 use super::rules::{Renames, Rules};
 use super::selector::{SYNTAX, Selector, is_separator};
 use crate::commands::draft::{Reply, Scope};
-use crate::settings::PasswordHash;
+use crate::settings::{PasswordHash, StoredUser};
 use crate::units::percent_decoded;
 use crate::version::NEWEST;
 
@@ -64,7 +64,8 @@ impl Password {
     }
 }
 
-/// An ACL user with its passwords and permissions.
+/// A user with its passwords and permissions. The lines of a users file and the entries of
+/// `store user` are converted to this type too.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct User {
     /// Whether the user can log in. Disabling a user does not close its existing connections.
@@ -82,6 +83,13 @@ pub struct User {
     is_read_only: bool,
     /// The root selector, followed by any additional selectors.
     selectors: Vec<Selector>,
+}
+
+impl From<&StoredUser> for User {
+    fn from(stored: &StoredUser) -> User {
+        let passwords = vec![Password::Salted(stored.password.clone())];
+        User { passwords, ..User::confined(&stored.prefix, stored.writes) }
+    }
 }
 
 impl User {
@@ -113,6 +121,16 @@ impl User {
     /// Returns the `default` user of a store that does not require authentication.
     pub fn open() -> User {
         User { is_nopass: true, ..User::confined(b"", true) }
+    }
+
+    /// Adds the passwords of `other`, a later line for the same name. In a users file, each password
+    /// has its own permissions, so a line with other permissions is skipped.
+    #[must_use]
+    pub fn merged(mut self, other: User) -> User {
+        if self.prefix == other.prefix && self.is_read_only == other.is_read_only {
+            other.passwords.into_iter().for_each(|it| self.add_password(it));
+        }
+        self
     }
 
     /// Validates a user name and returns it as a string.

@@ -89,17 +89,9 @@ pub(super) fn find_user(draft: &Draft<'_>, name: &str) -> Option<User> {
     }
 
     // The user has no ACL rules, so derive equivalent ones from its prefix and write permission.
-    let logins = Vec::from_iter(settings.users().filter(|it| it.name == name.as_bytes()));
-    let Some(first) = logins.first() else {
-        return (name == DEFAULT_USER && !settings.needs_login()).then(User::open);
-    };
-    let mut user = User::confined(&first.prefix, first.writes);
-    // In a users file, each password has its own permissions. Keep only the passwords that have the
-    // same permissions as the first one.
-    for login in logins.iter().filter(|it| it.prefix == first.prefix && it.writes == first.writes) {
-        user.add_password(Password::Salted(login.password.clone()));
-    }
-    Some(user)
+    let lines = settings.users().filter(|it| it.name == name.as_bytes());
+    let user = lines.map(|it| User::from(&it)).reduce(User::merged);
+    user.or_else(|| (name == DEFAULT_USER && !settings.needs_login()).then(User::open))
 }
 
 /// Stores the given users, and deletes those that are `None`.
