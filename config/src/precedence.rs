@@ -1,12 +1,15 @@
-//! Decides which value of an option a node uses. The first of these that sets the option wins:
+//! Decides which value of an option a node uses. The first of these that has a value wins:
 //!
-//! 1. This start: a flag, an environment variable, a Redis directive, or a file named by this
-//!    start.
-//! 2. An earlier start, except for values that came from the file.
-//! 3. The current contents of the file that an earlier start named.
-//! 4. The default.
+//! 1. The cluster, if the option is a [setting](model::settings). The running node applies this.
+//! 2. A flag.
+//! 3. An environment variable.
+//! 4. A configuration file.
+//! 5. The default.
 //!
-//! A start without options therefore behaves like the previous one, apart from edits to the file.
+//! [`sources`](crate::sources) reads levels 2 to 4 for one start. This module adds what the node
+//! remembers of the same levels: its flags, its variables and the path of its file. It uses them
+//! only for the options that this start does not set. A start without options therefore behaves
+//! like the previous one, apart from edits to the file.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,11 +1,5 @@
-//! Reads a command line, together with environment variables and configuration files. Each option
-//! takes its value from the first of these sources that sets it:
-//!
-//! 1. its flag;
-//! 2. a Redis directive that is typed as a flag;
-//! 3. its environment variable;
-//! 4. the TOML file;
-//! 5. a directive in redis.conf.
+//! Reads the options of one start. A flag wins over an environment variable, and a variable over a
+//! configuration file. Between two flags or two files, the store's own wins over Redis's.
 
 mod line;
 mod memcached_flags;
