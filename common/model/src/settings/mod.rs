@@ -1,24 +1,21 @@
 //! Cluster settings, which must be the same on all nodes.
 //!
 //! Settings are replicated state. A [`Change`] is a log entry, and [`ClusterSettings`] are stored
-//! in checkpoints and backups. A node takes the value of a setting from the first of these sources
-//! that provides one:
+//! in checkpoints and backups. The cluster has at most one value for each setting, and that value
+//! takes precedence over a node's own option. It comes from one of three [sources](Source):
 //!
-//! 1. A value that an operator set with `store config set`.
-//! 2. A value that the cluster *adopted* because a majority of the voters were started with that
-//!    option.
-//! 3. A value that a client set with `CONFIG SET`. This also overrides a value adopted from
-//!    redis.conf.
-//! 4. The node's own option.
-//! 5. The default.
+//! - An operator's `store config set` replaces any value, and only an operator can replace it.
+//! - The cluster *adopts* an option with which a majority of the voters were started.
+//! - A client's `CONFIG SET` replaces only the default or a value that came from redis.conf.
 //!
 //! A node whose own option differs from the cluster's value has a [`Conflict`]. Users and
-//! certificates are exceptions to this order: a node's own files always apply on that node, so no
+//! certificates are exceptions: a node's own files always apply on that node, so no
 //! setting can open a port that the node's options have restricted.
 
 mod catalog;
 pub mod directives;
 mod eviction;
+pub mod parsers;
 mod passwords;
 mod redis_conf;
 mod report;
@@ -35,12 +32,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-pub use catalog::{
-    ALL, AUTH_FILE, BACKUP_EVERY, BACKUP_TO, CLUSTER_CLIENTS, CLUSTER_ENABLED, DEAD_AFTER, EVICT,
-    HISTORY_SIZE, KEEP, KEEP_LOG, MAX_ITEM_SIZE, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS,
-    PUBLIC_QUEUES, RDB_FORMAT, READS, REQUIRE_TLS, RETURN_IN_DOUBT, RequiredTls, SCRIPT_TIME,
-    SENTINEL_NAME, Setting, VOTERS, default as default_of,
-};
+pub use catalog::*;
 pub use directives::setting_for;
 pub use eviction::{EvictionOrder, EvictionPolicy};
 pub use passwords::{FILE_PASSWORDS, FilePasswords};
@@ -53,10 +45,7 @@ pub use sharding::{SHARD_LAYOUT, backup_place_of_shard};
 pub use user::{MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS, UNHASHED_USERS};
 pub use users::{ACL_USER, DEFAULT_USER, DELETED_USER, OLD_PASSWORD, USER};
 pub use vacancy::EXPECTED_AS_SHARD;
-pub use values::{Class, KeyspaceEvents, Prefixes};
-
-/// The first format that has settings.
-pub const SINCE_VERSION: u32 = 2;
+pub use values::{Class, KeyspaceEvents, Prefixes, RequiredTls};
 
 /// The setting that records a switchover in progress, which replaces the current voters with other
 /// servers. The value names the future voters and the cluster that began the switchover, as in
@@ -134,8 +123,8 @@ pub enum Source {
 }
 
 impl Source {
-    /// Returns the source for a client's `CONFIG SET`. It is represented as a special `Operator`
-    /// value, because format 3 load balancers could not parse a new variant.
+    /// Returns the source for a client's `CONFIG SET`. It is stored as an `Operator` with a
+    /// reserved name.
     fn client() -> Source {
         Source::Operator { who: "CONFIG SET".to_owned(), order: 0 }
     }
@@ -159,28 +148,6 @@ impl Change {
     /// Creates a change to a single setting.
     pub fn of(source: Source, name: &str, value: Option<String>) -> Change {
         Change { source, values: BTreeMap::from([(name.to_owned(), value)]) }
-    }
-
-    /// Returns the format version that all servers must support before this change is made.
-    ///
-    /// Older servers would mishandle some changes. They would keep a user's old password after the
-    /// user was removed, and would keep the record of a switchover after the switchover ended. They
-    /// also cannot parse the newer eviction policies.
-    pub fn least_version(&self) -> u32 {
-        if self.values.contains_key(SWITCHOVER) {
-            return crate::version::RECORDED_SWITCHOVERS;
-        }
-        // A policy that the cluster adopts from the servers' options needs no newer format. A
-        // server that cannot parse the policy falls back to its own option.
-        let policy = self.values.get(EVICT).and_then(|it| it.as_ref()?.parse().ok());
-        let is_new = |it: EvictionPolicy| it.in_format(SINCE_VERSION) != it;
-        if self.source != Source::Options && policy.is_some_and(is_new) {
-            return crate::version::ALL_POLICIES;
-        }
-        match self.values.keys().any(|name| name.ends_with(OLD_PASSWORD)) {
-            true => crate::version::TWO_PASSWORDS,
-            false => SINCE_VERSION,
-        }
     }
 
     /// Describes the change as the equivalent commands, omitting password hashes.
@@ -222,8 +189,7 @@ impl ClusterSettings {
         self.version = index;
         self.layout.clear();
         // Changing a user drops the user's old password, unless the change sets that password
-        // again. Format 3 commands do not know about old passwords, so they would never remove one
-        // themselves.
+        // again.
         for name in change.values.keys() {
             self.entries.remove(&format!("{name}{OLD_PASSWORD}"));
         }
@@ -380,7 +346,7 @@ impl ClusterSettings {
     }
 
     pub(crate) fn value_or_default(&self, name: &str) -> &str {
-        self.entry(name).map_or_else(|| catalog::default(name), |entry| &entry.value)
+        self.entry(name).map_or_else(|| default_of(name), |entry| &entry.value)
     }
 
     /// Returns whether an operator has set `name`. A client's `CONFIG SET` does not count.

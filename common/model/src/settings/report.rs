@@ -5,9 +5,10 @@ use serde::{Deserialize, Serialize};
 use super::catalog::format_value;
 use super::{
     ALL, AUTH_FILE, ClusterSettings, IN_FILE, Options, REQUIRE_TLS, STOPPED_RIVALS, Source, VOTERS,
+    default_of,
 };
 
-/// The settings section of a server's report. Earlier releases do not send it.
+/// The settings section of a server's report.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct SettingsReport {
     /// See [`ClusterSettings::version`].
@@ -128,24 +129,24 @@ impl ClusterSettings {
     /// `options`.
     pub fn shown(&self, node: &str, options: &Options) -> Vec<Shown> {
         let rows = ALL.iter().map(|setting| {
-            let own = options.get(setting.name).filter(|own| *own != setting.default);
+            let default = default_of(setting.name);
+            let own = options.get(setting.name).filter(|own| *own != default);
             let (value, source) = match (self.entry(setting.name), own) {
                 (Some(entry), _) => (&*entry.value, entry.source.in_words()),
                 (None, Some(own)) => (&**own, format!("an option of {node}, not of the cluster")),
-                (None, None) => (setting.default, "default".to_owned()),
+                (None, None) => (default, "default".to_owned()),
             };
             let value = format_value(setting.name, value).replace(char::is_control, " ");
             Shown { name: setting.name.to_owned(), value, source }
         });
 
         // The first row is not a setting. It shows the number of users and where they are defined.
-        let (value, source) = match (self.needs_login(), self.user_entries().next()) {
-            (false, _) => ("no login".to_owned(), "default"),
-            (true, None) => (self.user_names().len().to_string(), AUTH_FILE),
-            (true, Some(_)) if self.acl_users(self.redis_conf()).next().is_some() => {
-                (self.user_names().len().to_string(), "ACL")
-            }
-            (true, Some(_)) => (self.user_names().len().to_string(), "store user"),
+        let count = self.user_names().len().to_string();
+        let (value, source) = match self.needs_login() {
+            false => ("no login".to_owned(), "default"),
+            true if self.acl_users(self.redis_conf()).next().is_some() => (count, "ACL"),
+            true if self.user_entries().next().is_some() => (count, "store user"),
+            true => (count, AUTH_FILE),
         };
         let users = Shown { name: "users".to_owned(), value, source: source.to_owned() };
         std::iter::once(users).chain(rows).collect()
@@ -159,7 +160,7 @@ impl ClusterSettings {
         let is_waived = |name: &str| {
             [AUTH_FILE, REQUIRE_TLS].contains(&name)
                 && self.is_set_by_operator(name)
-                && self.value_or_default(name) == super::catalog::default(name)
+                && self.value_or_default(name) == default_of(name)
         };
         let conflicting = self
             .differing_options(options)

@@ -18,6 +18,14 @@ fn user(name: &str, password: &str) -> String {
 }
 
 #[test]
+fn defaults_keep_the_stored_form_that_other_releases_compare() {
+    let stored = Vec::from_iter(ALL.iter().map(|it| default_of(it.name))).join(",");
+    let released = ",false,0,none,1048576,33554432,60000,,,,mymaster,false,false,index,30000,,\
+                    3600000,24,false,redis,";
+    assert_eq!(stored, released);
+}
+
+#[test]
 fn operator_overrides_adopted_options_which_override_node_options() {
     let mut settings = ClusterSettings::default();
     let own = options(&[(KEEP, "3")]);
@@ -70,6 +78,26 @@ fn added_users_override_file_and_removing_last_user_keeps_login() {
     set(&mut settings, operator(3), "user.a", "");
     set(&mut settings, operator(4), AUTH_FILE, "");
     assert!(settings.needs_login() && settings.users().next().is_none());
+}
+
+#[test]
+fn placeholder_of_an_earlier_release_hides_no_user_and_is_removed() {
+    let mut settings = ClusterSettings::default();
+    set(&mut settings, Source::Options, REDIS_CONF, "user app 0\ton\tnopass");
+    set(&mut settings, Source::Options, "user.app", "in redis.conf");
+    assert_eq!(settings.user_names(), [b"app".to_vec()].into());
+    assert!(!settings.needs_login());
+    settings.apply(9, settings.adoption(options(&[(KEEP, "3")])));
+    assert_eq!((settings.user_entries().count(), settings.user_names().len()), (0, 1));
+}
+
+#[test]
+fn user_that_is_deleted_during_a_save_stays_deleted() {
+    let mut settings = ClusterSettings::default();
+    settings.set_by_client(1, b"user.kept", b"acl\t1\ton");
+    let conf = "user gone 0\ton\nuser kept 0\ton";
+    settings.apply(2, settings.adoption(options(&[(REDIS_CONF, conf), (SAVED, "1")])));
+    assert_eq!(settings.user_names(), [b"kept".to_vec()].into());
 }
 
 #[test]
