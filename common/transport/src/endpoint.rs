@@ -278,7 +278,11 @@ async fn dial_with(
         Ok(connection) => exchange_hellos(shared, addr, connection, deadline, timeout).await,
         Err(error) => Err(error),
     };
-    if let Err(error @ (ConnectError::DifferentKey { .. } | ConnectError::Refused { .. })) = &result
+    if let Err(
+        error @ (ConnectError::DifferentKey { .. }
+        | ConnectError::Incompatible { .. }
+        | ConnectError::Refused { .. }),
+    ) = &result
     {
         shared.refusals.warn(addr, &error.to_string());
     }
@@ -354,7 +358,7 @@ async fn exchange_hellos(
             shared.close_if_revoked(&link.0);
             Ok(link)
         }
-        Ok(Err(HandshakeError::Refused(why))) => Err(ConnectError::Refused { addr, why }),
+        Ok(Err(HandshakeError::Refused(why))) => Err(ConnectError::Incompatible { addr, why }),
         Ok(Err(HandshakeError::Lost(error))) => Err(to_connect_error(shared, addr, &error)
             .unwrap_or(ConnectError::Timeout { addr, after: timeout })),
         Err(_) => Err(ConnectError::Timeout { addr, after: timeout }),
@@ -378,7 +382,7 @@ fn to_connect_error(
             fingerprint: shared.identity().fingerprint.clone(),
         }),
         ConnectionError::ApplicationClosed(close) if close.error_code == CODE_VERSION => {
-            Some(ConnectError::Refused { addr, why: describe_close(error) })
+            Some(ConnectError::Incompatible { addr, why: describe_close(error) })
         }
         other => Some(ConnectError::Broken { addr, why: describe_close(other) }),
     }

@@ -25,8 +25,15 @@ pub enum ConnectError {
         /// The fingerprint of our own key.
         fingerprint: String,
     },
-    /// The peer has an incompatible protocol version, a certificate was rejected, or the peer
-    /// closed the link during setup.
+    /// The peer has no protocol version in common with this program, or sent an unreadable hello.
+    #[error("{addr} runs an incompatible release: {why}")]
+    Incompatible {
+        /// The dialled address.
+        addr: SocketAddr,
+        /// A human-readable reason.
+        why: String,
+    },
+    /// A certificate was rejected.
     #[error("{addr} is no peer for us: {why}")]
     Refused {
         /// The dialled address.
@@ -64,6 +71,7 @@ impl ConnectError {
             Self::Timeout { .. } => Duration::ZERO,
             Self::Broken { .. } => Duration::from_millis(50),
             Self::DifferentKey { .. }
+            | Self::Incompatible { .. }
             | Self::Refused { .. }
             | Self::Unusable { .. }
             | Self::Closed => Duration::from_secs(1),

@@ -4,6 +4,7 @@
 //! | Module | Contents |
 //! | --- | --- |
 //! | [`startup`] | reads and repairs the server's directory |
+//! | [`outdated`] | the refusal to start among members of an old release |
 //! | [`adoption`] | the event loop until a cluster adopts the server |
 //! | [`balancers`] | the registrations with load balancers |
 //! | [`member`] | the event loop of a member |
@@ -31,6 +32,7 @@ mod inbox;
 mod member;
 mod memory_only;
 mod network;
+mod outdated;
 mod startup;
 
 use std::io;
@@ -161,6 +163,7 @@ async fn join_and_serve(mut resources: Resources) -> anyhow::Result<()> {
                 OpenedDir::Amnesia(why) => resources.restart_as_new_server(&why)?,
             }
         };
+        outdated::check_members(&resources, &disk).await?;
         let member = member::Member::start(resources, cluster, id, disk)?;
         let (member, ending) = member.serve_on_runtime().await?;
         resources = match ending {

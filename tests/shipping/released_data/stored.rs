@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use model::operation::lock_value;
 use serde_json::{Value, json};
 use storage::log_file::LogArchive;
 use storage::replay::ReplayedState;
@@ -93,6 +94,21 @@ impl Stored {
         let stored = String::from_utf8(self.ask(port, "ms new 1 c\r\nx\r\n")).unwrap();
         let token = stored.trim_end().strip_prefix("HD c").and_then(|token| token.parse().ok());
         assert!(token > items.iter().map(|item| item["cas"].as_u64()).max().unwrap(), "{stored}");
+    }
+
+    /// Asserts that writes at `port` follow rules that the early formats lacked: a lock survives
+    /// the deletion of its prefix, and database 200 holds a list.
+    pub(super) fn assert_current_rules(&self, port: u16) {
+        let ask = |requests: &[u8]| String::from_utf8(self.ask(port, requests)).unwrap();
+        let lock = lock_value("test", 1);
+        let value = format!("{}\r\n{lock}\r\n", lock.len());
+        let writes =
+            format!("set rules/a.lock 0 600 {value}set rules/b 0 600 {value}mx rules/\r\n");
+        ask(writes.as_bytes());
+        let left = ask(b"get rules/a.lock rules/b\r\n");
+        assert_eq!(left, format!("VALUE rules/a.lock 0 {value}END\r\n"));
+        let replies = ask(&[pipeline("SELECT 200"), pipeline("RPUSH rules a b")].concat());
+        assert!(replies.starts_with("+OK\r\n:2\r\n"), "{replies}");
     }
 
     /// Asserts that `store keystore`, in the folder `dir`, prints the items of `part`.

@@ -79,6 +79,8 @@ pub enum Input {
         /// old link.
         replaces: bool,
     },
+    /// A member runs a release that is too old for a link.
+    OutdatedMember(NodeId),
     /// The link to a member was lost.
     LinkLost(NodeId),
     /// A member refused to let this server participate, for the given reason.

@@ -330,6 +330,11 @@ impl Replica {
                 driver.handle_link_up(peer, newest);
                 self.members.record_claimed_incarnation(peer, incarnation);
             }
+            Input::OutdatedMember(peer) => {
+                if let Some(why) = driver.local.refusal_of_outdated(peer) {
+                    shutdown.refuse(why);
+                }
+            }
             Input::LinkLost(peer) => {
                 self.missing_links.link_lost(peer);
                 self.colocation.link_lost(now, peer);

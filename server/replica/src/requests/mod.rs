@@ -93,6 +93,7 @@ pub(crate) use local::cluster::records;
 pub use local::cluster::{Roster, decode_raft_info, encode_raft_info};
 pub use local::integrity::{DigestReport, IntegrityFailure, IntegrityOptions};
 pub use local::telemetry::{ProcessInfo, Published};
+pub use local::upgrade::{outdated_member_message, possibly_outdated_members};
 pub use local::{LocalState, Node, Now};
 pub use reads::saves::DumpState;
 pub use transactions::Thresholds;

@@ -19,11 +19,12 @@ use cluster::control::{Hello, Incarnation, MemberRecord, Party, Reached};
 use cluster::forward::PROGRESS_FRAME;
 use cluster::ids::{ClusterId, ServerId};
 use raft::{Envelope, Index, Message, NodeId};
+use replica::control::Input;
 use replica::control::membership::gate::{Gate, LinkRefusal, removed_message};
 use replica::control::network::{dial_delay, wire};
 use state::command::Payload;
 use tokio::time::Instant;
-use transport::{Endpoint, Lane, Link, Receive};
+use transport::{ConnectError, Endpoint, Lane, Link, Receive};
 
 use crate::runtime::inbox::{Inbox, InboxEvent};
 
@@ -411,6 +412,9 @@ async fn dial(
             }
             Err(error) => {
                 tracing::debug!(%address, peer = peer.0, %error, "dialling failed");
+                if matches!(error, ConnectError::Incompatible { .. }) {
+                    inbox.push(Input::OutdatedMember(peer));
+                }
                 tokio::time::sleep(error.retry_after()).await;
                 continue;
             }

@@ -240,6 +240,9 @@ impl Driver {
     /// Proposes a batch's writes on the leader, either as plain operations or as transactions.
     fn propose(&mut self, now: Now, job: Box<Job>) -> Step {
         let Driver { local, forwarding, executor, polls, writes, .. } = self;
+        if local.awaits_current_format() {
+            return Step::Throttle(job);
+        }
         if awaits_slots(local, &job) || local.awaits_other_shards(now, &job) {
             return Step::Throttle(job);
         }
@@ -287,6 +290,9 @@ impl Driver {
     #[inline(always)]
     fn read(&mut self, now: Now, job: Box<Job>) -> Result<(), Step> {
         let Driver { local, executor, reads, polls, .. } = self;
+        if local.awaits_current_format() {
+            return Err(Step::Throttle(job));
+        }
 
         // Each of the following steps may take over the batch, for example if it is a poll, a
         // listing or a save.

@@ -213,8 +213,9 @@ impl Driver {
             let _ = self.local.transfer(now, None, HandOver::Trouble(Trouble::DataDiffer));
         }
 
-        // First do the work that can add to the Raft core's output, starting with the batches that
+        // First do the work that can add to the Raft core's output. That includes the batches that
         // were parked while they could not be sent to a leader.
+        self.local.leave_outdated_format(now);
         if std::mem::take(&mut self.forwarding.unpark) && self.local.node.leader().is_some() {
             for job in self.forwarding.parked.take_all() {
                 self.route(now, job);

@@ -322,9 +322,9 @@ impl Versions {
     /// Returns the version in which to write new entries: the newest version that all members
     /// support, including learners.
     ///
-    /// A member whose version is unknown is assumed to support only the oldest version. The result
-    /// is never lower than the version of the `newest` entry in the log, because all members are
-    /// known to support that version.
+    /// A member whose version is unknown is assumed to support only [`OLDEST_PEER`]. The result is
+    /// never lower than that (see `upgrade.rs`). Nor is it lower than the version of the `newest`
+    /// entry in the log, because all members are known to support that version.
     #[inline]
     pub(crate) fn write_version(&self, node: &Node, newest: Stamp) -> u32 {
         if newest.version >= self.own {
@@ -332,6 +332,6 @@ impl Versions {
         }
         let others = node.membership().members.keys().filter(|id| **id != node.id());
         let supported = others.map(|id| self.others.get(id).copied().unwrap_or(OLDEST_PEER));
-        supported.fold(self.own, u32::min).max(newest.version)
+        supported.fold(self.own, u32::min).max(newest.version).max(OLDEST_PEER)
     }
 }

@@ -11,6 +11,7 @@ pub(super) mod state;
 pub(super) mod status;
 pub(super) mod telemetry;
 pub(super) mod time;
+pub(super) mod upgrade;
 
 pub use self::node::{Node, Now};
 pub use self::state::LocalState;

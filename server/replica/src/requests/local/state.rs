@@ -58,6 +58,13 @@ pub(crate) struct WriteLock {
     pub(crate) is_running: bool,
 }
 
+/// Returns the stamp of the newest entry in `node`'s log, or that of `keystore` if it has none.
+#[inline]
+pub(super) fn newest_stamp(node: &Node, keystore: &Keystore) -> Stamp {
+    let newest = node.newest_command().and_then(|it| Command::decode_stamp(&it.0).ok());
+    newest.unwrap_or_else(|| keystore.stamp())
+}
+
 impl LocalState {
     pub(crate) fn new(node: Node, mut keystore: Keystore, process: ProcessInfo) -> Self {
         keystore.limit_work(TURN_SLOTS);
@@ -113,8 +120,7 @@ impl LocalState {
     /// Returns the stamp of the newest entry in this server's log, whether or not it is applied.
     #[inline]
     pub(crate) fn newest_stamp(&self) -> Stamp {
-        let newest = self.node.newest_command().and_then(|it| Command::decode_stamp(&it.0).ok());
-        newest.unwrap_or_else(|| self.keystore.stamp())
+        newest_stamp(&self.node, &self.keystore)
     }
 
     /// Returns the clock, along with the state that it depends on.
@@ -146,7 +152,9 @@ impl LocalState {
     /// Proposes an internal command, and returns whether the Raft core accepted it. A refused
     /// command needs no retry, because a later command of the same kind has the same effect.
     pub(crate) fn propose_internal(&mut self, now: Now, action: Action<'_>) -> bool {
-        let stamp = self.stamp(now).unwrap_or_else(|| self.newest_stamp());
+        let stamp = self
+            .stamp(now)
+            .unwrap_or_else(|| Stamp { version: self.version(), ..self.newest_stamp() });
         self.propose_stamped(now, stamp, action)
     }
 
@@ -178,7 +186,7 @@ impl LocalState {
         self.progress.note(now, &self.node);
     }
 
-    /// Returns the newest version that all members support. See `cluster.rs`.
+    /// Returns the version in which a leader writes new entries. See `cluster.rs`.
     pub fn version(&self) -> u32 {
         self.versions.write_version(&self.node, self.newest_stamp())
     }

@@ -39,6 +39,7 @@ mod swaps;
 mod time;
 mod transactions;
 mod unlogged;
+mod upgrade;
 mod waiters;
 mod watches;
 

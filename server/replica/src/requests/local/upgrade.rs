@@ -1,0 +1,66 @@
+//! Takes over a log whose newest entry is *outdated*, that is, older than [`OLDEST_PEER`].
+//!
+//! Such a log comes from a release before 1.1.0, or from a leader of 1.1.0 that never heard from
+//! all members. A follower simply applies its entries by their own rules. A leader, however, runs
+//! commands only by today's rules, so it first moves the state to a current format with one entry.
+//!
+//! That entry locks out every member that runs an older release, and no such release can open the
+//! directory afterward. A server with an outdated log therefore exits when it meets such a member.
+
+use cluster::control::MemberRecord;
+use model::operation::Stamp;
+use model::version::OLDEST_PEER;
+use raft::NodeId;
+use state::command::Action;
+use state::keystore::Keystore;
+
+use super::cluster::records;
+use super::state::newest_stamp;
+use super::{LocalState, Node, Now};
+
+/// Returns whether `stamp` belongs to an outdated entry. A new cluster has no time yet. It holds
+/// nothing that old rules could apply to, and gets a current format with its first entry.
+#[inline]
+fn is_outdated(stamp: Stamp) -> bool {
+    stamp.version < OLDEST_PEER && stamp.clock_ms > 0
+}
+
+/// Returns the other members if the log is outdated. They may still run the release that wrote it.
+pub fn possibly_outdated_members(node: &Node, keystore: &Keystore) -> Vec<MemberRecord> {
+    let is_outdated = is_outdated(newest_stamp(node, keystore));
+    let mut members = records(node.membership());
+    members.retain(|member| is_outdated && member.id.0 != node.id().0);
+    members
+}
+
+/// Returns the message with which a server exits after meeting a member of an old release.
+pub fn outdated_member_message(name: &str) -> String {
+    format!(
+        "{name} runs a release before 1.1.0, which cannot share a cluster with this one. Start \
+         this server with release 1.1.0 and upgrade all other nodes to 1.1.0 first, or stop all \
+         nodes and then start them with this release"
+    )
+}
+
+impl LocalState {
+    /// Returns whether this server leads, but must not serve yet because its state is outdated.
+    #[inline]
+    pub(crate) fn awaits_current_format(&self) -> bool {
+        is_outdated(self.keystore.stamp()) && self.node.is_leader()
+    }
+
+    /// Proposes the entry that moves an outdated state to a current format, unless the log has it.
+    #[inline]
+    pub(crate) fn leave_outdated_format(&mut self, now: Now) {
+        if self.awaits_current_format() && is_outdated(self.newest_stamp()) {
+            self.propose_internal(now, Action::Clock);
+        }
+    }
+
+    /// Returns why this server must exit after finding that `peer` runs an old release. Returns
+    /// `None` if the log has a current format already, so that only an upgrade can help `peer`.
+    pub(crate) fn refusal_of_outdated(&self, peer: NodeId) -> Option<String> {
+        let member = self.roster().member_info(peer)?;
+        (self.newest_stamp().version < OLDEST_PEER).then(|| outdated_member_message(&member.name))
+    }
+}
