@@ -17,7 +17,6 @@ use super::draft::{
 };
 use super::errors::not_upgraded;
 use crate::operation::TopicKind;
-use crate::version::{ACLS, COLLECTIONS, TRANSACTIONS};
 
 /// What a command does to the data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,9 +62,6 @@ pub(super) const FULL_PERMISSIONS: Flags = 1 << 3;
 pub(super) const NO_SCRIPT: Flags = 1 << 4;
 /// See [`Spec::is_internal`].
 pub(super) const INTERNAL: Flags = 1 << 5;
-/// The command exists since format 3, the first with transactions, so every cluster that runs
-/// transactions supports it.
-pub(super) const FORMAT_3: Flags = since(TRANSACTIONS);
 /// See [`Spec::needs_leader`]. Combine it with [`ANY_KEY`], because `Transaction::needs_leader`
 /// looks for this flag only in transactions that may access any key.
 pub(super) const AT_LEADER: Flags = 1 << 40;
@@ -104,8 +100,8 @@ pub(super) const ROUTED_BY_CURSOR: Flags = 1 << 27;
 /// The flag bits from this position up hold a format version: see `since`.
 const SINCE_SHIFT: u32 = 56;
 
-/// Returns the flag for a command introduced in format `version`. Without such a flag, format 4 is
-/// assumed.
+/// Returns the flag for a command introduced in format `version`. A command needs it until
+/// [`OLDEST_PEER`](crate::version::OLDEST_PEER) reaches that format.
 pub(super) const fn since(version: u32) -> Flags {
     (version as Flags) << SINCE_SHIFT
 }
@@ -139,7 +135,6 @@ impl Spec {
         keys: &'static [KeySpec],
         rule: CommandFn,
     ) -> Spec {
-        let since = COLLECTIONS;
         Spec {
             name,
             arity,
@@ -148,7 +143,7 @@ impl Spec {
             verb: None,
             flags: 0,
             categories: 0,
-            since,
+            since: 0,
             rule,
         }
     }
@@ -181,17 +176,14 @@ impl Spec {
         Spec { access: Access::Script, ..spec }.with(NO_SCRIPT | ANY_KEY)
     }
 
-    /// Describes a command that only the connection's handler answers. No server runs it, so it
-    /// needs no newer format.
+    /// Describes a command that only the connection's handler answers.
     pub(super) const fn connection(
         name: &'static str,
         arity: i32,
         keys: &'static [KeySpec],
         verb: Verb,
     ) -> Spec {
-        Spec::new(name, arity, keys, CommandFn::Connection)
-            .with(NO_SCRIPT | BLIND | FORMAT_3)
-            .handled_by(verb)
+        Spec::new(name, arity, keys, CommandFn::Connection).with(NO_SCRIPT | BLIND).handled_by(verb)
     }
 
     /// Describes a command whose first argument selects one of the subcommands in `members`.
@@ -230,7 +222,7 @@ impl Spec {
 }
 
 impl Spec {
-    /// Returns the first format version that has the command.
+    /// Returns the first format version that has the command, or 0 if every peer has it.
     #[inline]
     pub fn since(&self) -> u32 {
         self.since
@@ -349,12 +341,6 @@ impl Spec {
         self.has_flag(PUBLISHES)
     }
 
-    /// Returns whether the command may change users, which servers older than [`ACLS`] cannot do.
-    #[inline]
-    pub fn changes_users(&self) -> bool {
-        self.since == ACLS && self.access == Access::Write
-    }
-
     /// Returns whether a shard must refuse the command while it is reserved (still being set up) or
     /// suspended (restored, recovered or replaced, and not yet readmitted). Commands that have a
     /// [`Verb`], such as those about the connection or the node, always run, except for saves. So do
@@ -388,7 +374,7 @@ impl Spec {
     /// logged has no effects, so it may use any command.
     #[inline]
     pub(super) fn is_too_new(&self, draft: &Draft<'_>) -> bool {
-        self.since > TRANSACTIONS && draft.is_logged && draft.version() < self.since
+        draft.version() < self.since && draft.is_logged
     }
 
     /// Runs `rule`, unless the command is too new for the cluster.

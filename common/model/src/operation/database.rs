@@ -19,7 +19,7 @@ pub type Db = u16;
 /// database 0.
 pub const DATABASES: Db = 256;
 
-/// The first *high* database. High databases require [format 6](crate::version::HIGH_DATABASES).
+/// The first *high* database.
 pub const FIRST_HIGH_DB: u8 = 16;
 
 /// The internal database of loaded scripts. Each script is stored as a string under its SHA-1.

@@ -141,7 +141,6 @@ impl Transaction {
     ) -> RunOutput {
         let parts = self.parts();
         let mut draft = Draft::new(source, &self.scope, self.max_value_bytes, budget);
-        draft.client_node_format = self.origin;
         draft.was_out_of_memory = is_full;
         if self.is_monitored {
             draft.calls = Some(Box::default());

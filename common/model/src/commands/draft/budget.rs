@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use crate::limits::{MAX_EFFECTS_BYTES, MAX_READ_REPLY_BYTES};
-use crate::version::{LARGE_VALUES, LONG_WORK};
 
 const MIB: usize = 1024 * 1024;
 
@@ -52,11 +51,9 @@ impl Budget {
         encoded_tree_bytes: usize::MAX,
     };
 
-    /// Returns the full budget of a transaction in a cluster that writes format `version`. Commands
-    /// may run for about as long as scripts may, which is `script_time`.
-    pub fn full(version: u32, script_time: Duration) -> Budget {
-        /// Formats that cannot split effects across entries require them to fit in one frame.
-        const ONE_ENTRY_BYTES: usize = 15 * MIB;
+    /// Returns the full budget of a transaction. Commands may run for about as long as scripts may,
+    /// which is `script_time`.
+    pub fn full(script_time: Duration) -> Budget {
         const WORK_PER_MS: usize = 4 * MIB;
         /// A lower bound, so that a short script time limit does not reject ordinary commands.
         const MIN_TIME_LIMIT: Duration = Duration::from_secs(5);
@@ -65,11 +62,7 @@ impl Budget {
             work_bytes: ms.saturating_mul(WORK_PER_MS),
             draft_bytes: MAX_EFFECTS_BYTES,
             reply_bytes: MAX_READ_REPLY_BYTES,
-            effects_bytes: match version {
-                ..LONG_WORK => ONE_ENTRY_BYTES,
-                LONG_WORK => 128 * MIB,
-                LARGE_VALUES.. => MAX_EFFECTS_BYTES,
-            },
+            effects_bytes: MAX_EFFECTS_BYTES,
             encoded_tree_bytes: usize::MAX,
         }
     }

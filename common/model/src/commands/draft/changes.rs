@@ -119,9 +119,6 @@ pub(super) struct Encoder<'a, F> {
     pub(super) max_tree_bytes: usize,
     /// Client strings longer than this are stored in chunks.
     pub(super) max_flat_bytes: usize,
-    /// Whether the cluster's format allows one effect to replace several separate ranges (*hunks*)
-    /// of a value.
-    pub(super) has_hunks: bool,
     /// Returns the value that a key will have just before the effects are applied, if known.
     pub(super) old_value: F,
 }
@@ -189,7 +186,7 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
         let mut further = Vec::new();
         // Strings are usually replaced entirely, so searching them for unchanged parts is not
         // worthwhile.
-        if let Some(old) = old.filter(|_| self.has_hunks && item_type != ItemType::String)
+        if let Some(old) = old.filter(|_| item_type != ItemType::String)
             && let Some(all) = hunks::split(first, &old)
         {
             first = all[0];

@@ -65,7 +65,7 @@ impl<'a> Draft<'a> {
         self.settings().serves_cluster_clients()
     }
 
-    /// Changes a setting, provided that the transaction takes effect. Requires format 4 or later.
+    /// Changes a setting, provided that the transaction takes effect.
     pub fn configure(&mut self, name: &str, value: &str) {
         let key = name.as_bytes();
         let value = value.as_bytes();

@@ -17,14 +17,12 @@ use super::numbering::{OwnedSwap, Swap, Swapped};
 use super::reply::Reply;
 use super::source::Size;
 use crate::operation::{CHANNELS_DB, DATABASES, Db, FIRST_HIGH_DB};
-use crate::version::HIGH_DATABASES;
 
 impl Draft<'_> {
     /// Converts a database number given by a client to a `Db`.
     ///
     /// # Errors
-    /// Fails for databases 16 and above if a server or the client's node runs a release that does
-    /// not support them. On a shard, fails for all databases but 0.
+    /// On a shard, fails for all databases but 0.
     #[inline]
     pub fn checked_db(&self, db: u8) -> Result<Db, Reply> {
         if db != 0 && self.is_shard() {
@@ -32,25 +30,7 @@ impl Draft<'_> {
                 "ERR DB index is out of range: a sharded deployment has only database 0",
             ));
         }
-        if db < FIRST_HIGH_DB || self.has_high_databases() {
-            return Ok(db.into());
-        }
-        Err(Reply::static_error(
-            "STORELIMIT the databases from 16 on need the new release on all nodes, not executed: \
-             finish the upgrade",
-        ))
-    }
-
-    /// Returns whether databases 16 and above may be used.
-    ///
-    /// The client's node must support them, and a logged transaction also needs the cluster's
-    /// format to support them. A read sees only the format of the last log entry, which may be
-    /// outdated if nothing has been written since an upgrade. A read is therefore also allowed if
-    /// every server's release supports these databases.
-    pub(crate) fn has_high_databases(&self) -> bool {
-        self.client_node_format >= HIGH_DATABASES
-            && (self.version() >= HIGH_DATABASES
-                || !(self.is_logged || self.facts().has_server_without_high_databases))
+        Ok(db.into())
     }
 
     /// Returns the client databases, omitting those from 16 up that are known to be empty.

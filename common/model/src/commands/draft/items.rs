@@ -31,10 +31,9 @@ use super::scan_index::ScanIndex;
 use super::scope::Scope;
 use super::script_calls::ScriptCalls;
 use super::source::{HistorySummary, Observed, Source, StoredItem};
-use crate::limits::{MAX_ELEMENT_BYTES, MAX_STRING_BYTES, SizeLimits, max_key_bytes};
+use crate::limits::{MAX_ELEMENT_BYTES, MAX_LONG_KEY_BYTES, MAX_STRING_BYTES, SizeLimits};
 use crate::operation::{Db, ItemType, ItemView, Stamp};
 use crate::settings::{Class, ClusterSettings, KeyspaceEvents};
-use crate::version::{COLLECTIONS, HUNKS, INTEGER_SETS, NEWEST};
 
 /// The memory overhead of one change, excluding its key and value.
 const CHANGE_BYTES: usize = 192;
@@ -94,8 +93,6 @@ pub struct Draft<'a> {
     /// Whether the transaction is run as a write, so that its changes are encoded for the log. Such
     /// a transaction may use only commands that the cluster's format supports.
     pub(crate) is_logged: bool,
-    /// The newest format that the client's node supports.
-    pub(crate) client_node_format: u32,
     /// Whether the transaction has run a command that may need more memory, such as `SET`. Only
     /// then does the leader reject its effects for exceeding the memory or disk limit.
     pub(crate) needs_memory: bool,
@@ -145,7 +142,6 @@ impl<'a> Draft<'a> {
             peeks: false,
             is_in_script: false,
             is_logged: false,
-            client_node_format: NEWEST,
             needs_memory: false,
             was_out_of_memory: false,
             footprint: None,
@@ -182,7 +178,8 @@ impl<'a> Draft<'a> {
         Some(i64::try_from(last_ms).unwrap_or(i64::MAX).max(self.now_ms()))
     }
 
-    /// Returns the format version that the cluster writes.
+    /// Returns the format version that the cluster writes. A transaction that is not logged sees
+    /// the format of the last applied entry instead, which may be older.
     pub fn version(&self) -> u32 {
         self.now.version
     }
@@ -201,7 +198,7 @@ impl<'a> Draft<'a> {
     /// Returns the size limits that apply to the client.
     #[inline]
     pub fn sizes(&self) -> SizeLimits {
-        SizeLimits::new(self.max_value_bytes, self.now.version)
+        SizeLimits::new(self.max_value_bytes)
     }
 
     /// Returns the resource limits of this run.
@@ -310,18 +307,15 @@ impl<'a> Draft<'a> {
             check_stream_name(key)?;
         }
 
-        // Store a packed set of integers in its dedicated encoding, if the format supports that.
+        // Store a packed set of integers in its dedicated encoding.
         if item.item_type == ItemType::Set
             && item.tree.is_none()
-            && self.version() >= INTEGER_SETS
             && let Some(integers) = Set::as_integers(&item.value)
         {
             item.value = integers;
         }
-        // The size limit applies to a string as a whole, but not to a collection, unless the format
-        // predates `COLLECTIONS`.
-        let is_one_value = item.item_type == ItemType::String || self.version() < COLLECTIONS;
-        self.check(key, if is_one_value { item.value.len() } else { 0 })?;
+        // The size limit applies to a string as a whole, but not to a collection.
+        self.check(key, if item.item_type == ItemType::String { item.value.len() } else { 0 })?;
         self.charge(BYTES_PER_ITEM + item.value.len());
         if self.events.has(Class::New) {
             self.notify_if_new(key);
@@ -518,7 +512,6 @@ impl<'a> Draft<'a> {
             max_bytes: self.budget.effects_bytes,
             max_tree_bytes: self.budget.encoded_tree_bytes,
             max_flat_bytes: self.max_unchunked_bytes(),
-            has_hunks: self.version() >= HUNKS,
             old_value,
         };
 
@@ -642,9 +635,10 @@ impl Draft<'_> {
     /// Returns an error reply if the key or the string is too long.
     #[inline]
     pub fn check(&self, key: &[u8], value_bytes: usize) -> Result<(), Reply> {
-        let max_bytes = max_key_bytes(self.version());
-        if key.len() > max_bytes {
-            Err(Reply::error(format!("STORELIMIT the key is longer than {max_bytes} bytes")))
+        if key.len() > MAX_LONG_KEY_BYTES {
+            Err(Reply::error(format!(
+                "STORELIMIT the key is longer than {MAX_LONG_KEY_BYTES} bytes"
+            )))
         } else if value_bytes > self.max_string_bytes() {
             Err(if value_bytes > MAX_STRING_BYTES {
                 TOO_LONG_FOR_REDIS

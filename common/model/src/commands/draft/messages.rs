@@ -13,8 +13,8 @@ use crate::operation::{Audience, CHANNELS_DB};
 use crate::settings::Class;
 
 impl Draft<'_> {
-    /// Publishes a message, provided that the transaction takes effect. Requires format 4 or later,
-    /// and a channel name of at most [`MAX_CHANNEL_BYTES`].
+    /// Publishes a message, provided that the transaction takes effect. The channel name may have
+    /// at most [`MAX_CHANNEL_BYTES`].
     pub fn publish(&mut self, channel: &[u8], payload: &[u8]) {
         self.publish_to(Audience::Channel, channel, payload);
     }
@@ -71,7 +71,7 @@ impl Draft<'_> {
     #[inline]
     pub fn notify(&mut self, class: Class, event: &str, key: &[u8]) {
         if self.events.is_on() {
-            let events = self.events.in_format(self.version());
+            let events = self.events;
             let place = (self.db(), key);
             events.announce((class, event), place, &mut |to, payload| self.publish(to, payload));
         }

@@ -290,7 +290,6 @@ pub struct ServerInfo {
     pub baseline: Baseline,
     /// The mean expiry time of each database that has items with a TTL.
     pub mean_deadlines_ms: BTreeMap<Db, u64>,
-    pub has_server_without_high_databases: bool,
     pub is_log_failing: bool,
     pub is_checkpoint_failing: bool,
     pub is_checkpointing: bool,

@@ -1,7 +1,7 @@
 //! Reads and edits strings on behalf of commands.
 //!
-//! A string that is only set and read stays in a single buffer, which replies share. In format 5
-//! and later, it is split into [`Chunks`] when that saves work:
+//! A string that is only set and read stays in a single buffer, which replies share. It is split
+//! into [`Chunks`] when that saves work:
 //!
 //! | operation | chunked from this length |
 //! | --- | --- |
@@ -20,7 +20,6 @@ use super::items::Draft;
 use super::reply::Reply;
 use crate::limits::DEFAULT_MAX_VALUE_BYTES;
 use crate::operation::ItemType;
-use crate::version::LARGE_VALUES;
 
 /// A string shorter than this is logged again in full when it moves to another key.
 const MIN_CHUNKED_MOVE_BYTES: usize = 16 * 1024;
@@ -71,11 +70,9 @@ impl Draft<'_> {
         let length = ends.fold(old_length, usize::max);
         self.check(key, length)?;
 
-        // Rewrite an unchunked string in a single buffer if the result is short, or if the
-        // cluster's format has no chunks. Otherwise change only the affected chunks.
-        if item.tree.is_none()
-            && (length < Chunks::MIN_STRING_BYTES || self.version() < LARGE_VALUES)
-        {
+        // Rewrite an unchunked string in a single buffer if the result is short. Otherwise change
+        // only the affected chunks.
+        if item.tree.is_none() && length < Chunks::MIN_STRING_BYTES {
             let mut value = vec![0; length];
             value[..old_length].copy_from_slice(&item.value);
             parts().for_each(|(at, part)| value[at..][..part.len()].copy_from_slice(part));
@@ -102,7 +99,6 @@ impl Draft<'_> {
     pub fn make_movable(&mut self, key: &Bytes, mut item: Item) -> Result<Item, Reply> {
         if item.item_type == ItemType::String
             && item.value.len() >= MIN_CHUNKED_MOVE_BYTES
-            && self.version() >= LARGE_VALUES
             && self.has_stored_value(key)
         {
             item.tree = Some(Box::new(self.take_chunks(key, &mut item)?.0));
@@ -113,10 +109,7 @@ impl Draft<'_> {
     /// Returns the length above which a newly set string is stored in chunks.
     #[inline]
     pub(super) fn max_unchunked_bytes(&self) -> usize {
-        match self.version() {
-            LARGE_VALUES.. => self.max_value_bytes().max(DEFAULT_MAX_VALUE_BYTES),
-            _ => usize::MAX,
-        }
+        self.max_value_bytes().max(DEFAULT_MAX_VALUE_BYTES)
     }
 
     /// Takes the contents out of `item`, the string under `key`, as chunks.

@@ -9,18 +9,14 @@ use collections::Entries;
 
 use crate::commands::draft::{CHANGES_PREFIX, CommandResult, Draft, Reply};
 use crate::commands::errors::NO_PERMISSION;
-use crate::commands::spec::{
-    FORMAT_3, FULL_PERMISSIONS, INTERNAL, NO_KEY, STANDALONE, Spec, since,
-};
+use crate::commands::spec::{FULL_PERMISSIONS, INTERNAL, NO_KEY, STANDALONE, Spec};
 use crate::operation::{Event, EventKind, Events, ItemType};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::read("changes.poll", -4, NO_KEY, reject_in_transaction)
-        .with(STANDALONE | INTERNAL | FORMAT_3),
-    Spec::read("changes.list", -2, NO_KEY, reject_in_transaction)
-        .with(STANDALONE | INTERNAL | FORMAT_3),
+    Spec::read("changes.poll", -4, NO_KEY, reject_in_transaction).with(STANDALONE | INTERNAL),
+    Spec::read("changes.list", -2, NO_KEY, reject_in_transaction).with(STANDALONE | INTERNAL),
     Spec::read("changes.keys", -1, NO_KEY, reject_in_transaction)
-        .with(STANDALONE | INTERNAL | FULL_PERMISSIONS | since(5)),
+        .with(STANDALONE | INTERNAL | FULL_PERMISSIONS),
 ];
 
 pub(super) const XREAD_IN_TRANSACTION: Reply = Reply::static_error(

@@ -11,25 +11,22 @@ use super::users;
 use crate::commands::acl::{Password, User};
 use crate::commands::arguments::is_keyword;
 use crate::commands::draft::{CommandResult, Draft, DumpStatus, Reply};
-use crate::commands::errors::{SYNTAX_ERROR, error_quoting, not_upgraded};
+use crate::commands::errors::{SYNTAX_ERROR, error_quoting};
 use crate::commands::glob;
-use crate::commands::spec::{
-    ADMIN, ANY_KEY, FORMAT_3, FULL_PERMISSIONS, NO_KEY, NO_SCRIPT, Spec, Verb, since,
-};
+use crate::commands::spec::{ADMIN, ANY_KEY, FULL_PERMISSIONS, NO_KEY, NO_SCRIPT, Spec, Verb};
 use crate::limits::MAX_SLOW_REQUESTS;
-use crate::operation::{DATABASES, FIRST_HIGH_DB};
+use crate::operation::DATABASES;
 use crate::settings::directives::{self, Directive, REDACTED};
 use crate::settings::{
-    BY_CLIENT, DEFAULT_USER, EVICT, EvictionPolicy, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, Source,
-    default_of, setting_for,
+    BY_CLIENT, DEFAULT_USER, EVICT, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, Source, default_of,
+    setting_for,
 };
-use crate::version::ACLS;
 
-pub(crate) const COMMANDS: &[Spec] = &[Spec::family("config", CONFIG).with(FORMAT_3)];
+pub(crate) const COMMANDS: &[Spec] = &[Spec::family("config", CONFIG)];
 
 const CONFIG: &[Spec] = &[
     Spec::read("config|get", -3, NO_KEY, config_get)
-        .with(NO_SCRIPT | FORMAT_3 | ADMIN)
+        .with(NO_SCRIPT | ADMIN)
         .handled_by(Verb::ConfigGet),
     Spec::write("config|set", -4, NO_KEY, config_set)
         .with(NO_SCRIPT | FULL_PERMISSIONS | ADMIN)
@@ -41,7 +38,7 @@ const CONFIG: &[Spec] = &[
         .with(NO_SCRIPT | ADMIN)
         .handled_by(Verb::Node),
     Spec::read("config|resetstat", 2, NO_KEY, reset_stats)
-        .with(ANY_KEY | NO_SCRIPT | FULL_PERMISSIONS | since(5) | ADMIN)
+        .with(ANY_KEY | NO_SCRIPT | FULL_PERMISSIONS | ADMIN)
         .handled_by(Verb::ResetStats),
 ];
 
@@ -61,15 +58,7 @@ fn known_parameters(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
         ("appendfsync", "always".to_owned()),
         ("appendonly", if facts.saves.is_memory_only() { "no" } else { "yes" }.to_owned()),
         ("cluster-enabled", if draft.is_cluster_enabled() { "yes" } else { "no" }.to_owned()),
-        (
-            "databases",
-            match draft.has_high_databases() {
-                _ if draft.is_shard() => 1,
-                true => DATABASES,
-                false => FIRST_HIGH_DB.into(),
-            }
-            .to_string(),
-        ),
+        ("databases", if draft.is_shard() { 1 } else { DATABASES }.to_string()),
         ("maxmemory", setting(MEMORY_LIMIT).unwrap_or(facts.memory_limit_bytes.to_string())),
         ("maxmemory-policy", policy.redis_name().to_owned()),
         (NOTIFY_KEYSPACE_EVENTS, setting(NOTIFY_KEYSPACE_EVENTS).unwrap_or_default()),
@@ -139,11 +128,6 @@ fn config_set(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
         }
         seen.push(name);
     }
-    if draft.version() < ACLS
-        && (password.is_some() || changes.iter().any(|it| it.0.starts_with(BY_CLIENT)))
-    {
-        return Err(not_upgraded("config|set"));
-    }
     // If the `default` user does not exist, an empty password has nothing to disable.
     if let Some(password) = password
         && let Some(mut user) = users::find_user(draft, DEFAULT_USER)
@@ -188,9 +172,7 @@ fn setting_change(
         // Skip an unchanged value only if the setting cannot be written anyway. Otherwise write it,
         // because a stored value overrides each node's configuration file, and those files may
         // differ from it.
-        if old.is_some_and(|old| old.eq_ignore_ascii_case(new))
-            && (is_fixed || draft.version() < ACLS)
-        {
+        if is_fixed && old.is_some_and(|old| old.eq_ignore_ascii_case(new)) {
             return Ok(None);
         }
         if is_fixed {
@@ -216,19 +198,15 @@ fn setting_change(
 
     // The parameter maps to one of the store's own settings. A client may not override a value that
     // an operator has chosen.
-    let mut value = value?;
+    let value = value?;
     let old = old.unwrap_or_default();
-    if let Some(policy) = value.parse::<EvictionPolicy>().ok().filter(|_| setting == EVICT) {
-        value = policy.in_format(draft.version()).to_string();
-    }
     let old_value_is =
         |value: &str| matches!(setting_for(name, old), Some((_, Ok(old))) if old == value);
     let client_may_change = match draft.setting(setting) {
         // Without an entry, any non-default value must come from this server's options.
         None => old_value_is(default_of(setting)),
-        // A leader of an earlier release would restore the value from its options.
         Some(it) if it.source == Source::Options => {
-            draft.version() >= ACLS && draft.settings().is_from_file(setting, &it.value)
+            draft.settings().is_from_file(setting, &it.value)
         }
         Some(it) => it.source.is_client(),
     };

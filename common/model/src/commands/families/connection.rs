@@ -7,9 +7,7 @@ use crate::commands::arguments::database;
 use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::wrong_arity;
-use crate::commands::spec::{
-    ADMIN, ALL_KEYS, ANY_KEY, BLIND, FAST, FORMAT_3, NO_AUTH, NO_KEY, Spec, Verb,
-};
+use crate::commands::spec::{ADMIN, ALL_KEYS, ANY_KEY, BLIND, FAST, NO_AUTH, NO_KEY, Spec, Verb};
 
 pub(crate) const TRANSACTIONS: &[Spec] = &[
     Spec::connection("multi", 1, NO_KEY, Verb::Multi).with(FAST).acl(category::TRANSACTION),
@@ -25,15 +23,15 @@ pub(crate) const COMMANDS: &[Spec] = &[
         .acl(category::CONNECTION),
     Spec::connection("auth", -2, NO_KEY, Verb::Auth).with(NO_AUTH | FAST).acl(category::CONNECTION),
     Spec::read("ping", -1, NO_KEY, ping)
-        .with(BLIND | FAST | FORMAT_3)
+        .with(BLIND | FAST)
         .handled_by(Verb::Ping)
         .acl(category::CONNECTION),
     Spec::read("echo", 2, NO_KEY, echo)
-        .with(BLIND | FAST | FORMAT_3)
+        .with(BLIND | FAST)
         .handled_by(Verb::Echo)
         .acl(category::CONNECTION),
     Spec::read("select", 2, NO_KEY, select)
-        .with(ANY_KEY | FAST | FORMAT_3)
+        .with(ANY_KEY | FAST)
         .handled_by(Verb::Select)
         .acl(category::CONNECTION),
     Spec::connection("quit", -1, NO_KEY, Verb::Quit).with(NO_AUTH | FAST).acl(category::CONNECTION),
@@ -43,11 +41,8 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::connection("asking", 1, NO_KEY, Verb::Asking).with(FAST).acl(category::CONNECTION),
     Spec::connection("readonly", 1, NO_KEY, Verb::ReadMode).with(FAST).acl(category::CONNECTION),
     Spec::connection("readwrite", 1, NO_KEY, Verb::ReadMode).with(FAST).acl(category::CONNECTION),
-    Spec::family("client", CLIENT).with(FORMAT_3),
-    Spec::family("command", COMMAND)
-        .with(FORMAT_3)
-        .without_subcommand(Verb::Command)
-        .acl(category::CONNECTION),
+    Spec::family("client", CLIENT),
+    Spec::family("command", COMMAND).without_subcommand(Verb::Command).acl(category::CONNECTION),
 ];
 
 const CLIENT: &[Spec] = &[

@@ -10,23 +10,15 @@ use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::NOT_AN_INTEGER;
 use crate::commands::float::Float;
-use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, ONE_KEY, Spec, since};
+use crate::commands::spec::{DENY_OOM, FAST, ONE_KEY, Spec};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("incr", 2, ONE_KEY, incr).with(DENY_OOM | FAST | FORMAT_3).acl(category::STRING),
-    Spec::write("incrby", 3, ONE_KEY, incrby)
-        .with(DENY_OOM | FAST | FORMAT_3)
-        .acl(category::STRING),
-    Spec::write("decr", 2, ONE_KEY, decr).with(DENY_OOM | FAST | FORMAT_3).acl(category::STRING),
-    Spec::write("decrby", 3, ONE_KEY, decrby)
-        .with(DENY_OOM | FAST | FORMAT_3)
-        .acl(category::STRING),
-    Spec::write("incrbyfloat", 3, ONE_KEY, incrbyfloat)
-        .with(DENY_OOM | FAST | FORMAT_3)
-        .acl(category::STRING),
-    Spec::write("increx", -2, ONE_KEY, increx)
-        .with(DENY_OOM | FAST | since(8))
-        .acl(category::STRING),
+    Spec::write("incr", 2, ONE_KEY, incr).with(DENY_OOM | FAST).acl(category::STRING),
+    Spec::write("incrby", 3, ONE_KEY, incrby).with(DENY_OOM | FAST).acl(category::STRING),
+    Spec::write("decr", 2, ONE_KEY, decr).with(DENY_OOM | FAST).acl(category::STRING),
+    Spec::write("decrby", 3, ONE_KEY, decrby).with(DENY_OOM | FAST).acl(category::STRING),
+    Spec::write("incrbyfloat", 3, ONE_KEY, incrbyfloat).with(DENY_OOM | FAST).acl(category::STRING),
+    Spec::write("increx", -2, ONE_KEY, increx).with(DENY_OOM | FAST).acl(category::STRING),
 ];
 
 fn incr(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {

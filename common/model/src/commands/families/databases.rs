@@ -7,15 +7,13 @@ use crate::commands::arguments::{database, integer};
 use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::SAME_OBJECT;
-use crate::commands::spec::{
-    ANY_KEY, FAST, FULL_PERMISSIONS, NO_KEY, ONE_KEY, READ_ONLY, Spec, since,
-};
+use crate::commands::spec::{ANY_KEY, FAST, FULL_PERMISSIONS, NO_KEY, ONE_KEY, READ_ONLY, Spec};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("move", 3, ONE_KEY, move_item).with(ANY_KEY | FAST).acl(category::KEYSPACE),
     Spec::write("swapdb", 3, NO_KEY, swapdb)
-        .with(ANY_KEY | FULL_PERMISSIONS | FAST | since(5))
+        .with(ANY_KEY | FULL_PERMISSIONS | FAST)
         .acl(category::KEYSPACE | category::DANGEROUS),
     Spec::read("randomkey", 1, NO_KEY, randomkey).with(READ_ONLY | ANY_KEY).acl(category::KEYSPACE),
 ];

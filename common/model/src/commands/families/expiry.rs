@@ -6,21 +6,19 @@ use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::error_quoting;
-use crate::commands::spec::{FAST, FORMAT_3, ONE_KEY, Spec};
+use crate::commands::spec::{FAST, ONE_KEY, Spec};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("expire", -3, ONE_KEY, expire).with(FAST | FORMAT_3).acl(category::KEYSPACE),
-    Spec::write("pexpire", -3, ONE_KEY, pexpire).with(FAST | FORMAT_3).acl(category::KEYSPACE),
-    Spec::write("expireat", -3, ONE_KEY, expireat).with(FAST | FORMAT_3).acl(category::KEYSPACE),
-    Spec::write("pexpireat", -3, ONE_KEY, pexpireat).with(FAST | FORMAT_3).acl(category::KEYSPACE),
-    Spec::write("persist", 2, ONE_KEY, persist).with(FAST | FORMAT_3).acl(category::KEYSPACE),
-    Spec::read("ttl", 2, ONE_KEY, ttl).with(FAST | FORMAT_3).acl(category::KEYSPACE),
-    Spec::read("pttl", 2, ONE_KEY, pttl).with(FAST | FORMAT_3).acl(category::KEYSPACE),
-    Spec::read("expiretime", 2, ONE_KEY, expiretime).with(FAST | FORMAT_3).acl(category::KEYSPACE),
-    Spec::read("pexpiretime", 2, ONE_KEY, pexpiretime)
-        .with(FAST | FORMAT_3)
-        .acl(category::KEYSPACE),
+    Spec::write("expire", -3, ONE_KEY, expire).with(FAST).acl(category::KEYSPACE),
+    Spec::write("pexpire", -3, ONE_KEY, pexpire).with(FAST).acl(category::KEYSPACE),
+    Spec::write("expireat", -3, ONE_KEY, expireat).with(FAST).acl(category::KEYSPACE),
+    Spec::write("pexpireat", -3, ONE_KEY, pexpireat).with(FAST).acl(category::KEYSPACE),
+    Spec::write("persist", 2, ONE_KEY, persist).with(FAST).acl(category::KEYSPACE),
+    Spec::read("ttl", 2, ONE_KEY, ttl).with(FAST).acl(category::KEYSPACE),
+    Spec::read("pttl", 2, ONE_KEY, pttl).with(FAST).acl(category::KEYSPACE),
+    Spec::read("expiretime", 2, ONE_KEY, expiretime).with(FAST).acl(category::KEYSPACE),
+    Spec::read("pexpiretime", 2, ONE_KEY, pexpiretime).with(FAST).acl(category::KEYSPACE),
 ];
 
 /// The unit of a client's time argument, which is either relative to now or a Unix time.

@@ -13,13 +13,13 @@ use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::spec::{DENY_OOM, FAST, ONE_KEY, Spec, since};
+use crate::commands::spec::{DENY_OOM, FAST, ONE_KEY, Spec};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("hgetex", -5, ONE_KEY, hgetex).with(FAST | since(5)).acl(category::HASH),
-    Spec::write("hsetex", -6, ONE_KEY, hsetex).with(DENY_OOM | FAST | since(5)).acl(category::HASH),
-    Spec::write("hgetdel", -5, ONE_KEY, hgetdel).with(FAST | since(5)).acl(category::HASH),
+    Spec::write("hgetex", -5, ONE_KEY, hgetex).with(FAST).acl(category::HASH),
+    Spec::write("hsetex", -6, ONE_KEY, hsetex).with(DENY_OOM | FAST).acl(category::HASH),
+    Spec::write("hgetdel", -5, ONE_KEY, hgetdel).with(FAST).acl(category::HASH),
 ];
 
 const WRONG_COUNT: Reply = Reply::static_error(

@@ -22,11 +22,10 @@ use crate::commands::draft::{
 use crate::commands::errors::error_quoting;
 use crate::commands::glob;
 use crate::commands::spec::{
-    ANY_KEY, Access, DENY_OOM, FULL_PERMISSIONS, KeySpec, NO_KEY, NO_SCRIPT, READ_ONLY, Spec, since,
+    ANY_KEY, Access, DENY_OOM, FULL_PERMISSIONS, KeySpec, NO_KEY, NO_SCRIPT, READ_ONLY, Spec,
 };
 use crate::limits::MAX_LIBRARIES_BYTES;
 use crate::operation::{CHANNELS_DB, ItemView};
-use crate::version::FUNCTIONS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::script("fcall", -3, &[KeySpec::Counted(2)], fcall).with(FLAGS).acl(category::SCRIPTING),
@@ -60,10 +59,10 @@ const FUNCTION: &[Spec] = &[
     Spec::read("function|kill", 2, NO_KEY, kill)
         .with(FLAGS | FULL_PERMISSIONS)
         .acl(category::SCRIPTING),
-    Spec::read("function|help", 2, NO_KEY, help).with(since(FUNCTIONS)).acl(category::SCRIPTING),
+    Spec::read("function|help", 2, NO_KEY, help).acl(category::SCRIPTING),
 ];
 
-const FLAGS: u64 = NO_SCRIPT | since(FUNCTIONS);
+const FLAGS: u64 = NO_SCRIPT;
 
 const ENGINE: &str = "LUA";
 

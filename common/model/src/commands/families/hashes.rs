@@ -15,39 +15,31 @@ use crate::commands::draft::{
 };
 use crate::commands::errors::wrong_arity;
 use crate::commands::random::{self, Sample};
-use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, ONE_KEY, Spec};
+use crate::commands::spec::{DENY_OOM, FAST, ONE_KEY, Spec};
 use crate::settings::Class;
-use crate::version::COLLECTIONS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("hset", -4, ONE_KEY, hset).with(DENY_OOM | FAST | FORMAT_3).acl(category::HASH),
-    Spec::write("hsetnx", 4, ONE_KEY, hsetnx).with(DENY_OOM | FAST | FORMAT_3).acl(category::HASH),
-    Spec::write("hmset", -4, ONE_KEY, hmset).with(DENY_OOM | FAST | FORMAT_3).acl(category::HASH),
-    Spec::write("hdel", -3, ONE_KEY, hdel).with(FAST | FORMAT_3).acl(category::HASH),
-    Spec::read("hget", 3, ONE_KEY, hget).with(FAST | FORMAT_3).acl(category::HASH),
-    Spec::read("hmget", -3, ONE_KEY, hmget).with(FAST | FORMAT_3).acl(category::HASH),
-    Spec::read("hgetall", 2, ONE_KEY, hgetall).with(FORMAT_3).acl(category::HASH),
-    Spec::read("hkeys", 2, ONE_KEY, hkeys).with(FORMAT_3).acl(category::HASH),
-    Spec::read("hvals", 2, ONE_KEY, hvals).with(FORMAT_3).acl(category::HASH),
-    Spec::read("hexists", 3, ONE_KEY, hexists).with(FAST | FORMAT_3).acl(category::HASH),
-    Spec::read("hlen", 2, ONE_KEY, hlen).with(FAST | FORMAT_3).acl(category::HASH),
-    Spec::read("hstrlen", 3, ONE_KEY, hstrlen).with(FAST | FORMAT_3).acl(category::HASH),
-    Spec::write("hincrby", 4, ONE_KEY, hincrby)
-        .with(DENY_OOM | FAST | FORMAT_3)
-        .acl(category::HASH),
-    Spec::write("hincrbyfloat", 4, ONE_KEY, hincrbyfloat)
-        .with(DENY_OOM | FAST | FORMAT_3)
-        .acl(category::HASH),
-    Spec::read("hscan", -3, ONE_KEY, hscan).with(FORMAT_3).acl(category::HASH),
+    Spec::write("hset", -4, ONE_KEY, hset).with(DENY_OOM | FAST).acl(category::HASH),
+    Spec::write("hsetnx", 4, ONE_KEY, hsetnx).with(DENY_OOM | FAST).acl(category::HASH),
+    Spec::write("hmset", -4, ONE_KEY, hmset).with(DENY_OOM | FAST).acl(category::HASH),
+    Spec::write("hdel", -3, ONE_KEY, hdel).with(FAST).acl(category::HASH),
+    Spec::read("hget", 3, ONE_KEY, hget).with(FAST).acl(category::HASH),
+    Spec::read("hmget", -3, ONE_KEY, hmget).with(FAST).acl(category::HASH),
+    Spec::read("hgetall", 2, ONE_KEY, hgetall).acl(category::HASH),
+    Spec::read("hkeys", 2, ONE_KEY, hkeys).acl(category::HASH),
+    Spec::read("hvals", 2, ONE_KEY, hvals).acl(category::HASH),
+    Spec::read("hexists", 3, ONE_KEY, hexists).with(FAST).acl(category::HASH),
+    Spec::read("hlen", 2, ONE_KEY, hlen).with(FAST).acl(category::HASH),
+    Spec::read("hstrlen", 3, ONE_KEY, hstrlen).with(FAST).acl(category::HASH),
+    Spec::write("hincrby", 4, ONE_KEY, hincrby).with(DENY_OOM | FAST).acl(category::HASH),
+    Spec::write("hincrbyfloat", 4, ONE_KEY, hincrbyfloat).with(DENY_OOM | FAST).acl(category::HASH),
+    Spec::read("hscan", -3, ONE_KEY, hscan).acl(category::HASH),
     Spec::read("hrandfield", -2, ONE_KEY, hrandfield).acl(category::HASH),
 ];
 
 /// Opens the hash at `key` for modification.
 pub(super) fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<OpenCollection<Hash>, Reply> {
-    let mut hash = draft.open::<Hash>(key)?;
-    if draft.version() < COLLECTIONS {
-        hash.stay_packed();
-    }
+    let hash = draft.open::<Hash>(key)?;
     draft.spend(hash.conversion_cost()).map(|()| hash)
 }
 

@@ -15,11 +15,11 @@ use crate::commands::arguments::is_keyword;
 use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Reply, SaveKind, ServerInfo};
 use crate::commands::errors::NO_PERMISSION;
-use crate::commands::spec::{ANY_KEY, FORMAT_3, NO_KEY, Spec, Verb};
+use crate::commands::spec::{ANY_KEY, NO_KEY, Spec, Verb};
 use crate::operation::{SCRIPTS_DB, TopicKind};
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::read("info", -1, NO_KEY, info)
-    .with(ANY_KEY | FORMAT_3)
+    .with(ANY_KEY)
     .handled_by(Verb::Info)
     .acl(category::DANGEROUS)];
 

@@ -8,27 +8,25 @@ use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Item, Reply};
 use crate::commands::errors::{SAME_OBJECT, SYNTAX_ERROR};
 use crate::commands::spec::{
-    ALL_KEYS, ANY_KEY, DENY_OOM, FAST, FORMAT_3, FULL_PERMISSIONS, NO_KEY, ONE_KEY, Spec, TWO_KEYS,
+    ALL_KEYS, ANY_KEY, DENY_OOM, FAST, FULL_PERMISSIONS, NO_KEY, ONE_KEY, Spec, TWO_KEYS,
 };
 use crate::operation::{DATABASES, Db};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("del", -2, ALL_KEYS, del).with(FORMAT_3).acl(category::KEYSPACE),
-    Spec::write("unlink", -2, ALL_KEYS, del).with(FAST | FORMAT_3).acl(category::KEYSPACE),
-    Spec::read("exists", -2, ALL_KEYS, exists).with(FAST | FORMAT_3).acl(category::KEYSPACE),
-    Spec::read("touch", -2, ALL_KEYS, touch).with(FAST | FORMAT_3).acl(category::KEYSPACE),
-    Spec::read("type", 2, ONE_KEY, type_of).with(FAST | FORMAT_3).acl(category::KEYSPACE),
-    Spec::write("rename", 3, TWO_KEYS, rename).with(FORMAT_3).acl(category::KEYSPACE),
-    Spec::write("renamenx", 3, TWO_KEYS, renamenx).with(FAST | FORMAT_3).acl(category::KEYSPACE),
-    Spec::write("copy", -3, TWO_KEYS, copy)
-        .with(ANY_KEY | DENY_OOM | FORMAT_3)
-        .acl(category::KEYSPACE),
+    Spec::write("del", -2, ALL_KEYS, del).acl(category::KEYSPACE),
+    Spec::write("unlink", -2, ALL_KEYS, del).with(FAST).acl(category::KEYSPACE),
+    Spec::read("exists", -2, ALL_KEYS, exists).with(FAST).acl(category::KEYSPACE),
+    Spec::read("touch", -2, ALL_KEYS, touch).with(FAST).acl(category::KEYSPACE),
+    Spec::read("type", 2, ONE_KEY, type_of).with(FAST).acl(category::KEYSPACE),
+    Spec::write("rename", 3, TWO_KEYS, rename).acl(category::KEYSPACE),
+    Spec::write("renamenx", 3, TWO_KEYS, renamenx).with(FAST).acl(category::KEYSPACE),
+    Spec::write("copy", -3, TWO_KEYS, copy).with(ANY_KEY | DENY_OOM).acl(category::KEYSPACE),
     Spec::write("flushdb", -1, NO_KEY, flushdb)
-        .with(FULL_PERMISSIONS | FORMAT_3)
+        .with(FULL_PERMISSIONS)
         .acl(category::KEYSPACE | category::DANGEROUS),
     Spec::write("flushall", -1, NO_KEY, flushall)
-        .with(FULL_PERMISSIONS | FORMAT_3)
+        .with(FULL_PERMISSIONS)
         .acl(category::KEYSPACE | category::DANGEROUS),
 ];
 

@@ -10,7 +10,7 @@ use super::functions::Catalog;
 use crate::commands::arguments::{is_keyword, number};
 use crate::commands::draft::{CommandResult, Draft, Reply, ServerInfo};
 use crate::commands::errors::{NO_PERMISSION, SYNTAX_ERROR};
-use crate::commands::spec::{ANY_KEY, BLIND, FULL_PERMISSIONS, KeySpec, NO_KEY, Spec, since};
+use crate::commands::spec::{ANY_KEY, BLIND, FULL_PERMISSIONS, KeySpec, NO_KEY, Spec};
 use crate::limits::{ITEM_OVERHEAD_BYTES, MIN_ITEM_OVERHEAD_BYTES, item_bytes};
 use crate::operation::{ItemType, SCRIPTS_DB};
 
@@ -18,11 +18,11 @@ pub(crate) const COMMANDS: &[Spec] = &[Spec::family("memory", MEMORY)];
 
 const MEMORY: &[Spec] = &[
     Spec::read("memory|usage", -3, &[KeySpec::at(2)], usage),
-    Spec::read("memory|stats", 2, NO_KEY, stats).with(ANY_KEY | since(6)),
-    Spec::read("memory|doctor", 2, NO_KEY, doctor).with(ANY_KEY | since(6)),
-    Spec::read("memory|malloc-stats", 2, NO_KEY, malloc_stats).with(ANY_KEY | since(6)),
-    Spec::read("memory|purge", 2, NO_KEY, purge).with(ANY_KEY | FULL_PERMISSIONS | since(6)),
-    Spec::read("memory|help", 2, NO_KEY, help).with(BLIND | since(6)),
+    Spec::read("memory|stats", 2, NO_KEY, stats).with(ANY_KEY),
+    Spec::read("memory|doctor", 2, NO_KEY, doctor).with(ANY_KEY),
+    Spec::read("memory|malloc-stats", 2, NO_KEY, malloc_stats).with(ANY_KEY),
+    Spec::read("memory|purge", 2, NO_KEY, purge).with(ANY_KEY | FULL_PERMISSIONS),
+    Spec::read("memory|help", 2, NO_KEY, help).with(BLIND),
 ];
 
 /// The allocator that the `store` binary uses.

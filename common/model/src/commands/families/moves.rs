@@ -33,12 +33,12 @@ use crate::commands::draft::{CommandResult, Draft, Item, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{ANY_KEY, FULL_PERMISSIONS, INTERNAL, NO_KEY, Spec, since};
 use crate::operation::{CHANNELS_DB, Db, FIRST_HIGH_DB, ItemType};
-use crate::version::{COPY_STAMPS, MOVES};
+use crate::version::COPY_STAMPS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("move.hold", -4, NO_KEY, hold).with(FLAGS | since(MOVES)),
-    Spec::write("move.note", 3, NO_KEY, note).with(FLAGS | since(MOVES)),
-    Spec::read("move.notes", 1, NO_KEY, notes).with(FLAGS | since(MOVES)),
+    Spec::write("move.hold", -4, NO_KEY, hold).with(FLAGS),
+    Spec::write("move.note", 3, NO_KEY, note).with(FLAGS),
+    Spec::read("move.notes", 1, NO_KEY, notes).with(FLAGS),
     Spec::write("move.stamp", 1, NO_KEY, stamp).with(FLAGS | since(COPY_STAMPS)),
     Spec::read("move.status", 1, NO_KEY, status).with(FLAGS | since(COPY_STAMPS)),
 ];
@@ -123,8 +123,7 @@ fn note(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 fn notes(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     let notes = draft.within(CHANNELS_DB, |draft| draft.open::<Hash>(&NOTES))?;
     let mut parts = vec![Reply::Integer(draft.last_token().cast_signed())];
-    let last = if draft.has_high_databases() { u8::MAX } else { FIRST_HIGH_DB - 1 };
-    for db in 0..=last {
+    for db in 0..=u8::MAX {
         parts.push(draft.bulk(notes.get(&[db]).unwrap_or_default())?);
     }
     Ok(Reply::Array(parts))

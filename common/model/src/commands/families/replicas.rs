@@ -10,16 +10,12 @@ use crate::commands::category;
 use crate::commands::demand::{Demand, FAR_FUTURE_MS};
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::spec::{AT_LEADER, BLOCKING, FORMAT_3, INTERNAL, NO_KEY, Spec, since};
+use crate::commands::spec::{AT_LEADER, BLOCKING, INTERNAL, NO_KEY, Spec, since};
 use crate::version::REPLICA_COUNTS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::read("wait", 3, NO_KEY, wait)
-        .with(AT_LEADER | BLOCKING | FORMAT_3)
-        .acl(category::CONNECTION),
-    Spec::read("waitaof", 4, NO_KEY, waitaof)
-        .with(AT_LEADER | BLOCKING | FORMAT_3)
-        .acl(category::CONNECTION),
+    Spec::read("wait", 3, NO_KEY, wait).with(AT_LEADER | BLOCKING).acl(category::CONNECTION),
+    Spec::read("waitaof", 4, NO_KEY, waitaof).with(AT_LEADER | BLOCKING).acl(category::CONNECTION),
     Spec::read("replicas.count", -1, NO_KEY, count)
         .with(AT_LEADER | INTERNAL | since(REPLICA_COUNTS)),
 ];

@@ -9,16 +9,16 @@ use crate::commands::draft::{
 };
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::glob;
-use crate::commands::spec::{ANY_KEY, AT_LEADER, FORMAT_3, NO_KEY, READ_ONLY, Spec};
+use crate::commands::spec::{ANY_KEY, AT_LEADER, NO_KEY, READ_ONLY, Spec};
 use crate::limits::{MAX_READ_REPLY_BYTES, REPLY_PART_BYTES};
 use crate::shards::{SLOTS, SlotRange, slot_of};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("scan", -2, NO_KEY, scan)
-        .with(AT_LEADER | ANY_KEY | READ_ONLY | FORMAT_3)
+        .with(AT_LEADER | ANY_KEY | READ_ONLY)
         .acl(category::KEYSPACE),
     Spec::read("keys", 2, NO_KEY, keys)
-        .with(ANY_KEY | READ_ONLY | FORMAT_3)
+        .with(ANY_KEY | READ_ONLY)
         .acl(category::KEYSPACE | category::DANGEROUS),
 ];
 

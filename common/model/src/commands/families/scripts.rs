@@ -23,40 +23,38 @@ use crate::commands::draft::{
 };
 use crate::commands::errors::{NO_PERMISSION, error_quoting};
 use crate::commands::spec::{
-    ANY_KEY, Access, BLIND, CommandFn, FORMAT_3, FULL_PERMISSIONS, KeySpec, NO_KEY, NO_SCRIPT,
-    PUBLISHES, READ_ONLY, Spec, Verb, WRITES_IN_REDIS, since,
+    ANY_KEY, Access, BLIND, CommandFn, FULL_PERMISSIONS, KeySpec, NO_KEY, NO_SCRIPT, PUBLISHES,
+    READ_ONLY, Spec, Verb, WRITES_IN_REDIS,
 };
 use crate::limits::MAX_SCRIPTS_BYTES;
 use crate::operation::{CACHED_SCRIPT, ItemType, SCRIPTS_DB};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::script("eval", -3, &[KeySpec::Counted(2)], eval).with(FORMAT_3).acl(category::SCRIPTING),
-    Spec::script("evalsha", -3, &[KeySpec::Counted(2)], evalsha)
-        .with(FORMAT_3)
-        .acl(category::SCRIPTING),
+    Spec::script("eval", -3, &[KeySpec::Counted(2)], eval).acl(category::SCRIPTING),
+    Spec::script("evalsha", -3, &[KeySpec::Counted(2)], evalsha).acl(category::SCRIPTING),
     Spec::script("eval_ro", -3, &[KeySpec::Counted(2)], eval_ro)
-        .with(READ_ONLY | FORMAT_3)
+        .with(READ_ONLY)
         .acl(category::SCRIPTING),
     Spec::script("evalsha_ro", -3, &[KeySpec::Counted(2)], evalsha_ro)
-        .with(READ_ONLY | FORMAT_3)
+        .with(READ_ONLY)
         .acl(category::SCRIPTING),
-    Spec::family("script", SCRIPT).with(FORMAT_3),
+    Spec::family("script", SCRIPT),
 ];
 
 const SCRIPT: &[Spec] = &[
-    Spec::script("script|load", 3, NO_KEY, load).with(FORMAT_3).acl(category::SCRIPTING),
+    Spec::script("script|load", 3, NO_KEY, load).acl(category::SCRIPTING),
     Spec::read("script|exists", -3, NO_KEY, exists)
-        .with(NO_SCRIPT | ANY_KEY | FORMAT_3)
+        .with(NO_SCRIPT | ANY_KEY)
         .acl(category::SCRIPTING),
     Spec::write("script|flush", -2, NO_KEY, flush)
-        .with(NO_SCRIPT | BLIND | FULL_PERMISSIONS | FORMAT_3)
+        .with(NO_SCRIPT | BLIND | FULL_PERMISSIONS)
         .acl(category::SCRIPTING),
     Spec::connection("script|help", 2, NO_KEY, Verb::Node).acl(category::SCRIPTING),
     Spec::read("script|kill", 2, NO_KEY, kill)
-        .with(NO_SCRIPT | FULL_PERMISSIONS | since(5))
+        .with(NO_SCRIPT | FULL_PERMISSIONS)
         .acl(category::SCRIPTING),
     Spec::read("script|show", 3, NO_KEY, show)
-        .with(NO_SCRIPT | ANY_KEY | FULL_PERMISSIONS | since(5))
+        .with(NO_SCRIPT | ANY_KEY | FULL_PERMISSIONS)
         .acl(category::SCRIPTING),
 ];
 

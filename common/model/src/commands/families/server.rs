@@ -9,17 +9,16 @@ use crate::commands::errors::{
     MEMORY_ONLY, NO_PERMISSION, NOT_IN_A_TRANSACTION, SYNTAX_ERROR, unsupported_option,
 };
 use crate::commands::spec::{
-    ADMIN, ANY_KEY, AT_LEADER, FAST, FORMAT_3, FULL_PERMISSIONS, NO_KEY, NO_SCRIPT, READ_ONLY,
-    Spec, Verb, since,
+    ADMIN, ANY_KEY, AT_LEADER, FAST, FULL_PERMISSIONS, NO_KEY, NO_SCRIPT, READ_ONLY, Spec, Verb,
 };
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::read("time", 1, NO_KEY, time).with(FAST | FORMAT_3),
+    Spec::read("time", 1, NO_KEY, time).with(FAST),
     Spec::read("dbsize", 1, NO_KEY, dbsize)
-        .with(ANY_KEY | READ_ONLY | FAST | FORMAT_3)
+        .with(ANY_KEY | READ_ONLY | FAST)
         .acl(category::KEYSPACE),
     Spec::read("role", 1, NO_KEY, role)
-        .with(NO_SCRIPT | FAST | FORMAT_3)
+        .with(NO_SCRIPT | FAST)
         .handled_by(Verb::Info)
         .acl(category::ADMIN | category::DANGEROUS),
     Spec::read("save", 1, NO_KEY, save).with(SAVE_FLAGS | ADMIN).handled_by(Verb::Save),
@@ -28,12 +27,12 @@ pub(crate) const COMMANDS: &[Spec] = &[
         .with(SAVE_FLAGS | ADMIN)
         .handled_by(Verb::Save),
     Spec::read("lastsave", 1, NO_KEY, lastsave)
-        .with(AT_LEADER | ANY_KEY | FAST | since(5))
+        .with(AT_LEADER | ANY_KEY | FAST)
         .acl(category::ADMIN | category::DANGEROUS),
 ];
 
 /// The flags of commands that make the leader write a checkpoint.
-const SAVE_FLAGS: u64 = AT_LEADER | ANY_KEY | FULL_PERMISSIONS | NO_SCRIPT | since(5);
+const SAVE_FLAGS: u64 = AT_LEADER | ANY_KEY | FULL_PERMISSIONS | NO_SCRIPT;
 
 /// The reason why the steps of an AOF backup fail on a server with `appendonly`.
 pub(super) const NO_AOF: &str = "with appendonly, the AOF has no data until the store stops: back up \

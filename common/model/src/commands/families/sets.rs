@@ -20,7 +20,6 @@ use crate::commands::draft::{
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::random;
 use crate::commands::spec::{ALL_KEYS, DENY_OOM, FAST, KeySpec, ONE_KEY, Spec, TWO_KEYS};
-use crate::version::INTEGER_SETS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("sadd", -3, ONE_KEY, sadd).with(DENY_OOM | FAST).acl(category::SET),
@@ -62,8 +61,8 @@ fn set_reply<'a>(
 
 fn sadd(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut set = draft.open::<Set>(&args[1])?;
-    // Start a new set in the compact form for integers, if the cluster's format has that form.
-    if set.is_empty() && draft.version() >= INTEGER_SETS {
+    // Start a new set in the compact form for integers.
+    if set.is_empty() {
         set.use_integers();
     }
     draft.check_elements(&args[2..])?;

@@ -31,14 +31,11 @@ use super::imports;
 use super::moves::HOLDS;
 use super::unacked::{UNACKED, UnackedPop};
 use crate::commands::draft::{CommandResult, Draft, Reply};
-use crate::commands::spec::{
-    ADMIN, ANY_KEY, AT_LEADER, FULL_PERMISSIONS, INTERNAL, NO_KEY, Spec, since,
-};
+use crate::commands::spec::{ADMIN, ANY_KEY, AT_LEADER, FULL_PERMISSIONS, INTERNAL, NO_KEY, Spec};
 use crate::operation::CHANNELS_DB;
 use crate::settings::SHARD_LAYOUT;
 use crate::shards::messages::Answer;
 use crate::shards::{Contents, Layout};
-use crate::version::SHARDS;
 
 /// The name of the command that reads the layout.
 pub const GET_LAYOUT: &str = "shards.get";
@@ -61,12 +58,12 @@ pub const LAYOUT_CHANGED: &str = "BUSY the shard layout has changed in the meant
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read(GET_LAYOUT, 1, NO_KEY, get).with(FLAGS),
     Spec::write(SET_LAYOUT, 3, NO_KEY, set).with(FLAGS),
-    Spec::read(SPAN_SLOTS, 1, NO_KEY, |_, _| Ok(Reply::OK)).with(INTERNAL | since(SHARDS)),
+    Spec::read(SPAN_SLOTS, 1, NO_KEY, |_, _| Ok(Reply::OK)).with(INTERNAL),
     Spec::read(NEXT_MESSAGE, 3, NO_KEY, |_, _| Ok(Reply::Nil)).with(FLAGS | AT_LEADER),
     Spec::write(RECEIVE_MESSAGE, 3, NO_KEY, imports::receive).with(FLAGS),
 ];
 
-const FLAGS: u64 = ADMIN | ANY_KEY | FULL_PERMISSIONS | INTERNAL | since(SHARDS);
+const FLAGS: u64 = ADMIN | ANY_KEY | FULL_PERMISSIONS | INTERNAL;
 
 /// Converts the target's reply to [`RECEIVE_MESSAGE`] into an [`Answer`] as JSON. An error reply,
 /// such as `OOM`, becomes [`Answer::Refused`].

@@ -11,42 +11,34 @@ use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Item, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
 use crate::commands::spec::{
-    ALL_KEYS, BLIND, DENY_OOM, FAST, FORMAT_3, KeySpec, ONE_KEY, PAIRS, SET_OPTIONS, Spec, since,
+    ALL_KEYS, BLIND, DENY_OOM, FAST, KeySpec, ONE_KEY, PAIRS, SET_OPTIONS, Spec,
 };
 use crate::limits::MAX_READ_REPLY_BYTES;
 use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::read("get", 2, ONE_KEY, get).with(FAST | FORMAT_3).acl(category::STRING),
-    Spec::write("set", -3, ONE_KEY, set)
-        .with(BLIND | SET_OPTIONS | DENY_OOM | FORMAT_3)
-        .acl(category::STRING),
-    Spec::write("setnx", 3, ONE_KEY, msetnx).with(DENY_OOM | FAST | FORMAT_3).acl(category::STRING),
-    Spec::write("setex", 4, ONE_KEY, setex).with(BLIND | DENY_OOM | FORMAT_3).acl(category::STRING),
-    Spec::write("psetex", 4, ONE_KEY, psetex)
-        .with(BLIND | DENY_OOM | FORMAT_3)
-        .acl(category::STRING),
-    Spec::write("getset", 3, ONE_KEY, getset)
-        .with(DENY_OOM | FAST | FORMAT_3)
-        .acl(category::STRING),
-    Spec::write("getdel", 2, ONE_KEY, getdel).with(FAST | FORMAT_3).acl(category::STRING),
-    Spec::write("getex", -2, ONE_KEY, getex).with(FAST | FORMAT_3).acl(category::STRING),
-    Spec::read("mget", -2, ALL_KEYS, mget).with(FAST | FORMAT_3).acl(category::STRING),
-    Spec::write("mset", -3, PAIRS, mset).with(BLIND | DENY_OOM | FORMAT_3).acl(category::STRING),
-    Spec::write("msetnx", -3, PAIRS, msetnx).with(DENY_OOM | FORMAT_3).acl(category::STRING),
+    Spec::read("get", 2, ONE_KEY, get).with(FAST).acl(category::STRING),
+    Spec::write("set", -3, ONE_KEY, set).with(BLIND | SET_OPTIONS | DENY_OOM).acl(category::STRING),
+    Spec::write("setnx", 3, ONE_KEY, msetnx).with(DENY_OOM | FAST).acl(category::STRING),
+    Spec::write("setex", 4, ONE_KEY, setex).with(BLIND | DENY_OOM).acl(category::STRING),
+    Spec::write("psetex", 4, ONE_KEY, psetex).with(BLIND | DENY_OOM).acl(category::STRING),
+    Spec::write("getset", 3, ONE_KEY, getset).with(DENY_OOM | FAST).acl(category::STRING),
+    Spec::write("getdel", 2, ONE_KEY, getdel).with(FAST).acl(category::STRING),
+    Spec::write("getex", -2, ONE_KEY, getex).with(FAST).acl(category::STRING),
+    Spec::read("mget", -2, ALL_KEYS, mget).with(FAST).acl(category::STRING),
+    Spec::write("mset", -3, PAIRS, mset).with(BLIND | DENY_OOM).acl(category::STRING),
+    Spec::write("msetnx", -3, PAIRS, msetnx).with(DENY_OOM).acl(category::STRING),
     Spec::write("msetex", -4, &[KeySpec::CountedPairs(1)], msetex)
-        .with(DENY_OOM | since(5))
+        .with(DENY_OOM)
         .acl(category::STRING),
-    Spec::write("append", 3, ONE_KEY, append)
-        .with(DENY_OOM | FAST | FORMAT_3)
-        .acl(category::STRING),
-    Spec::read("strlen", 2, ONE_KEY, strlen).with(FAST | FORMAT_3).acl(category::STRING),
-    Spec::read("getrange", 4, ONE_KEY, getrange).with(FORMAT_3).acl(category::STRING),
+    Spec::write("append", 3, ONE_KEY, append).with(DENY_OOM | FAST).acl(category::STRING),
+    Spec::read("strlen", 2, ONE_KEY, strlen).with(FAST).acl(category::STRING),
+    Spec::read("getrange", 4, ONE_KEY, getrange).acl(category::STRING),
     Spec::read("substr", 4, ONE_KEY, getrange).acl(category::STRING),
-    Spec::write("setrange", 4, ONE_KEY, setrange).with(DENY_OOM | FORMAT_3).acl(category::STRING),
-    Spec::write("delifeq", 3, ONE_KEY, delifeq).with(FAST | FORMAT_3).acl(category::STRING),
-    Spec::write("delex", -2, ONE_KEY, delex).with(FAST | since(5)).acl(category::STRING),
-    Spec::read("digest", 2, ONE_KEY, digest).with(FAST | since(5)).acl(category::STRING),
+    Spec::write("setrange", 4, ONE_KEY, setrange).with(DENY_OOM).acl(category::STRING),
+    Spec::write("delifeq", 3, ONE_KEY, delifeq).with(FAST).acl(category::STRING),
+    Spec::write("delex", -2, ONE_KEY, delex).with(FAST).acl(category::STRING),
+    Spec::read("digest", 2, ONE_KEY, digest).with(FAST).acl(category::STRING),
 ];
 
 fn get(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {

@@ -2,15 +2,15 @@
 //! client is connected to, except for the subcommands of `CLUSTER` that read keys.
 
 use super::slot_keys::{count_keys_in_slot, get_keys_in_slot};
-use crate::commands::spec::{ADMIN, ANY_KEY, FORMAT_3, NO_KEY, Spec, Verb, since};
+use crate::commands::spec::{ADMIN, ANY_KEY, NO_KEY, Spec, Verb, since};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::family("slowlog", SLOWLOG).with(FORMAT_3),
-    Spec::family("commandlog", COMMANDLOG).with(since(8)),
-    Spec::family("latency", LATENCY).with(FORMAT_3),
+    Spec::family("slowlog", SLOWLOG),
+    Spec::family("commandlog", COMMANDLOG),
+    Spec::family("latency", LATENCY),
     Spec::connection("monitor", 1, NO_KEY, Verb::Monitor).with(ADMIN),
-    Spec::family("cluster", CLUSTER).with(since(5)),
-    Spec::family("module", MODULE).with(since(5)),
+    Spec::family("cluster", CLUSTER),
+    Spec::family("module", MODULE),
     Spec::connection("sync", 1, NO_KEY, Verb::Sync).with(ADMIN),
     Spec::connection("replconf", -1, NO_KEY, Verb::Replconf).with(ADMIN),
     Spec::connection("shutdown", -1, NO_KEY, Verb::Shutdown).with(ADMIN),

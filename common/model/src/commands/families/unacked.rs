@@ -35,17 +35,16 @@ use crate::commands::acl::Keyspace;
 use crate::commands::arguments::{integer, is_keyword};
 use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply, WRONG_TYPE};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::spec::{ANY_KEY, FULL_PERMISSIONS, INTERNAL, NO_KEY, NO_SCRIPT, Spec, since};
+use crate::commands::spec::{ANY_KEY, FULL_PERMISSIONS, INTERNAL, NO_KEY, NO_SCRIPT, Spec};
 use crate::commands::{double, glob};
 use crate::operation::{CHANNELS_DB, Db, ItemType};
-use crate::version::DELIVERY_TAGS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::family("indoubt", INDOUBT).with(since(DELIVERY_TAGS)),
+    Spec::family("indoubt", INDOUBT),
     Spec::write("unacked.settle", 3, NO_KEY, settle).with(FLAGS | INTERNAL | FULL_PERMISSIONS),
 ];
 
-const FLAGS: u64 = ANY_KEY | NO_SCRIPT | since(DELIVERY_TAGS);
+const FLAGS: u64 = ANY_KEY | NO_SCRIPT;
 
 const INDOUBT: &[Spec] = &[
     Spec::read("indoubt|count", -2, NO_KEY, count).with(FLAGS),
@@ -329,8 +328,7 @@ pub(crate) fn keep(
     args: &[Bytes],
     reply: &Reply,
 ) -> Result<(), Reply> {
-    let origin = Origin::of(args).filter(|_| draft.version() >= DELIVERY_TAGS);
-    let (Some(origin), Reply::Array(parts)) = (origin, reply.clone().unpacked()) else {
+    let (Some(origin), Reply::Array(parts)) = (Origin::of(args), reply.clone().unpacked()) else {
         return Ok(());
     };
     let [Reply::Bulk(key), elements @ ..] = &parts[..] else { return Ok(()) };

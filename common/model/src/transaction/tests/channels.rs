@@ -36,8 +36,6 @@ fn rolled_back_transaction_publishes_nothing() {
             store.transaction(shape, &[&["publish", "a", "x"], &["incrby", "a", "x"]]);
         assert_eq!(store.run(&transaction).has_effects(), has_effects);
     }
-    store.version = 3;
-    store.play("publish a x -> STORELIMIT 'publish' needs the new release...");
 }
 
 #[test]

@@ -3,15 +3,14 @@
 use super::*;
 use crate::commands::glob;
 use crate::limits::MAX_LONG_KEY_BYTES;
+use crate::version::{NEWEST, OLDEST_PEER};
 
 const TOO_MUCH_WORK: &str = "STORELIMIT the transaction or script reads or writes too much";
 
 #[test]
 fn commands_enforce_key_and_value_size_limits() {
-    // In format 3, an entire hash counts as one value.
-    let mut store =
-        Store { version: crate::version::TRANSACTIONS, max_value_bytes: 8, ..Store::new() };
-    let long = "k".repeat(4097);
+    let mut store = Store { max_value_bytes: 8, ..Store::new() };
+    let long = "k".repeat(MAX_LONG_KEY_BYTES + 1);
     store.play(&format!(
         "set a 1234567; append a 8; hset h f 12345 -> [OK, 8, 1]
          append a 9 -> STORELIMIT string exceeds maximum allowed size (max-item-size, 8)
@@ -19,9 +18,8 @@ fn commands_enforce_key_and_value_size_limits() {
          setrange a 8 x -> STORELIMIT string exceeds...
          setrange b 9223372036854775807 x -> ERR string exceeds maximum allowed size (proto-...
          incrbyfloat a 0.5 -> STORELIMIT string exceeds...
-         hset h g 1 -> STORELIMIT string exceeds...
-         hincrby h f 99999 -> STORELIMIT string exceeds...
-         mset b 1 {long} 2 -> STORELIMIT the key is longer than 4096 bytes
+         hset h g 123456789 -> STORELIMIT string exceeds...
+         mset b 1 {long} 2 -> STORELIMIT the key is longer than 65536 bytes
          rename a {long} -> STORELIMIT the key is longer...
          get {long}; del {long}; hdel {long} f -> [nil, 0, 0]
          mget a b; hgetall h -> [[12345678, nil], [f=12345]]
@@ -34,20 +32,19 @@ fn commands_enforce_key_and_value_size_limits() {
 fn store_specific_limit_cancels_entire_transaction() {
     let long = "k".repeat(2 * MAX_LONG_KEY_BYTES);
     let large = "v".repeat(101);
-    let newest = crate::version::NEWEST;
     for (version, refused) in [
-        (newest, format!("set a {large}")),
-        (newest, "setbit a 800 1".into()),
-        (newest, format!("hset h f {large}")),
-        (newest, format!("rpush l {large}")),
-        (newest, format!("xadd s * f {large}")),
-        (newest, format!("publish c {large}")),
-        (newest, format!("sadd {long} m")),
-        (newest, format!("publish {long} m")),
-        (newest, format!("keys {long}")),
-        (newest, "xadd changes:a * f v".into()),
-        (newest, "xread streams changes:a 0".into()),
-        (crate::version::TRANSACTIONS, "rpush l a".into()),
+        (NEWEST, format!("set a {large}")),
+        (NEWEST, "setbit a 800 1".into()),
+        (NEWEST, format!("hset h f {large}")),
+        (NEWEST, format!("rpush l {large}")),
+        (NEWEST, format!("xadd s * f {large}")),
+        (NEWEST, format!("publish c {large}")),
+        (NEWEST, format!("sadd {long} m")),
+        (NEWEST, format!("publish {long} m")),
+        (NEWEST, format!("keys {long}")),
+        (NEWEST, "xadd changes:a * f v".into()),
+        (NEWEST, "xread streams changes:a 0".into()),
+        (OLDEST_PEER, "cluster countkeysinslot 1".into()),
     ] {
         let mut store = Store { version, max_value_bytes: 100, ..Store::new() };
         let script = format!("set within 1\n{refused}\nset later 1");

@@ -111,15 +111,6 @@ fn a_script_that_reads_too_much_has_no_effect() {
 }
 
 #[test]
-fn function_commands_are_rejected_until_upgrade_finishes() {
-    let mut store = Store { version: crate::version::FUNCTIONS - 1, ..Store::new() };
-    for line in ["function load x", "function restore x", "function flush", "fcall_ro f 0"] {
-        assert!(store.ask(line).ends_with("not executed: finish the upgrade"), "{line}");
-    }
-    store.play("function list -> []");
-}
-
-#[test]
 fn script_show_returns_source_and_sort_orders_sets_in_scripts() {
     let mut store = Store::new();
     store.play("sadd set b c a -> 3");

@@ -148,8 +148,6 @@ fn stream_command_over_limit_has_no_effect() {
          xlen s; xinfo consumers s g -> [1, []]
          xautoclaim s g c 0 - count 576460752303423487 -> [0-0, [], []]",
     );
-    store.version = crate::version::TRANSACTIONS;
-    store.play("xadd new * a 1 -> STORELIMIT 'xadd' needs the new release on all servers...");
 }
 
 #[test]
@@ -264,25 +262,6 @@ fn idmpauto_ignores_only_the_order_of_fields() {
     let digest = 0xabae_1398_c9f2_43ef_25af_b0a7_734c_9657_u128.to_le_bytes();
     let repeated = store.reply(&[&b"xadd"[..], b"s", b"idmp", b"p", &digest, b"*", b"x", b"y"]);
     assert_eq!(show(&repeated), "1800000000000-0");
-}
-
-#[test]
-fn reliable_queues_wait_for_the_upgrade_but_their_payloads_load() {
-    let mut store = filled(1, "x");
-    store.ask("xadd s idmp p m * f v; xgroup create s g 0; xnack s g fail ids 1 1 force");
-    let Reply::Bulk(payload) = store.reply(&["dump", "s"]) else { panic!("no payload") };
-    let mut store = Store { version: crate::version::RELIABLE_QUEUES - 1, ..Store::new() };
-    assert_eq!(store.reply(&[&b"restore"[..], b"s", b"0", &payload]), Reply::OK);
-    assert!(!store.ask("xinfo stream s full").contains("idmp"));
-    store.play("xpending s g -> [1, 1-0, 1-0, [[, 1]]]");
-    for line in [
-        "xadd s idmp p m * f v",
-        "xcfgset s idmp-maxsize 1",
-        "xnack s g fail ids 1 1",
-        "xreadgroup group g c claim 0 streams s >",
-    ] {
-        assert!(store.ask(line).contains("finish the upgrade"), "{line}");
-    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tests for chunked strings, which are compared with the unchunked strings of format 4.
+//! Tests for chunked strings, which are compared with unchunked strings.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -6,7 +6,6 @@ use proptest::prelude::*;
 use super::*;
 use crate::limits::MAX_STRING_BYTES;
 use crate::transaction::{Condition, Predicate};
-use crate::version::COLLECTIONS;
 
 /// Command templates. `K` and `O` stand for the two keys, `AT` and `TO` for byte offsets, and `BIT`
 /// and `END` for bit offsets.
@@ -70,11 +69,14 @@ proptest! {
 
     #[test]
     fn chunked_and_flat_strings_behave_identically(transactions in vec(vec(command(), 1..4), 20)) {
-        let mut stores = [Store::new(), Store { version: COLLECTIONS, ..Store::new() }];
+        let mut stores = [Store::new(), Store::new()];
         for line in transactions.iter().flat_map(|it| [it.join("; "), "mget a b; pttl a".into()]) {
-            let [new, old] = stores.each_mut().map(|store| store.run(&exec(store, &line)).reply);
-            assert!(new == old, "{line:.200}");
-            assert!(stores[1].items.values().all(|item| item.tree.is_none()));
+            let [chunked, flat] = stores.each_mut().map(|store| store.run(&exec(store, &line)).reply);
+            assert!(chunked == flat, "{line:.200}");
+            for item in stores[1].items.values_mut().filter(|item| item.tree.is_some()) {
+                item.value = item.string().full_slice().to_vec().into();
+                item.tree = None;
+            }
         }
     }
 }

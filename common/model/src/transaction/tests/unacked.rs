@@ -71,15 +71,13 @@ fn first_settlement_wins_and_requeue_restores_list_order() {
 }
 
 #[test]
-fn pop_keeps_no_record_if_nothing_can_be_lost_or_format_is_old() {
+fn pop_keeps_no_record_if_nothing_can_be_lost() {
     let mut store = Store::new();
     store.ask("rpush l a b; set s x");
     for line in ["blpop none 0", "blpop s 0", "blmove l m left left 0"] {
         store.pop(1, line);
     }
-    store.version = 4;
-    assert_eq!(store.pop(1, "blpop l 0"), "[l, b]");
-    assert_eq!(store.items.len(), 2);
+    assert_eq!(store.items.len(), 3);
 }
 
 #[test]

@@ -12,9 +12,8 @@ use crate::commands::draft::{
     BYTES_PER_ITEM, CommandResult, Draft, OpenCollection, Reply, ReplyBuilder, ReplyPart,
     check_stream_name,
 };
-use crate::commands::errors::{NO_PERMISSION, error_quoting, not_upgraded};
+use crate::commands::errors::{NO_PERMISSION, error_quoting};
 use crate::settings::Class;
-use crate::version::RELIABLE_QUEUES;
 
 pub(super) const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 
@@ -45,11 +44,6 @@ pub(super) fn open_existing(
     Some(open(draft, key)?).filter(OpenCollection::exists).ok_or(NO_SUCH_KEY)
 }
 
-/// Fails if some server could not yet handle the state that `feature` adds to a stream.
-pub(super) fn check_upgraded(draft: &Draft<'_>, feature: &str) -> Result<(), Reply> {
-    if draft.version() < RELIABLE_QUEUES { Err(not_upgraded(feature)) } else { Ok(()) }
-}
-
 /// Gives the group `name` the delivery index that `XNACK` and `CLAIM` need, unless it has one.
 pub(super) fn index_deliveries(
     draft: &mut Draft<'_>,
@@ -71,8 +65,7 @@ pub(super) fn one_more(deliveries: u64) -> u64 {
 }
 
 /// Opens the stream at `key` for reading. Also checks that `key` starts with the prefix to which
-/// the user is limited, if any. A format 3 load balancer does not check this for `XREAD` and `XINFO
-/// STREAM`, because it treats them as commands without keys.
+/// the user is limited, if any.
 pub(super) fn open_to_read(
     draft: &mut Draft<'_>,
     key: &Bytes,

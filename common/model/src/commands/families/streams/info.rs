@@ -15,14 +15,12 @@ use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
 use crate::commands::draft::{CHANGES_PREFIX, CommandResult, Draft, OpenCollection, Reply};
 use crate::commands::families::changes;
-use crate::commands::spec::{FORMAT_3, KeySpec, NO_KEY, READS_CHANGES, Spec};
+use crate::commands::spec::{KeySpec, NO_KEY, READS_CHANGES, Spec};
 
 const KEY: &[KeySpec] = &[KeySpec::at(2)];
 
 pub(super) const XINFO: &[Spec] = &[
-    Spec::read("xinfo|stream", -3, KEY, stream)
-        .with(READS_CHANGES | FORMAT_3)
-        .acl(category::STREAM),
+    Spec::read("xinfo|stream", -3, KEY, stream).with(READS_CHANGES).acl(category::STREAM),
     Spec::read("xinfo|groups", 3, KEY, groups).acl(category::STREAM),
     Spec::read("xinfo|consumers", 4, KEY, consumers).acl(category::STREAM),
     Spec::read("xinfo|help", 2, NO_KEY, |_, _| Ok(help_reply(HELP))).acl(category::STREAM),

@@ -26,10 +26,8 @@ mod restore;
 
 use crate::commands::category;
 use crate::commands::spec::{
-    BLOCKING, DENY_OOM, FAST, FORMAT_3, INTERNAL, KeySpec, ONE_KEY, READS_CHANGES, STANDALONE,
-    Spec, since,
+    BLOCKING, DENY_OOM, FAST, INTERNAL, KeySpec, ONE_KEY, READS_CHANGES, STANDALONE, Spec,
 };
-use crate::version::RELIABLE_QUEUES;
 
 pub(crate) use producers::content_digest;
 pub(super) use read::demand;
@@ -42,39 +40,28 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("xrange", -4, ONE_KEY, entries::xrange).acl(category::STREAM),
     Spec::read("xrevrange", -4, ONE_KEY, entries::xrevrange).acl(category::STREAM),
     Spec::write("xdel", -3, ONE_KEY, entries::xdel).with(FAST).acl(category::STREAM),
-    Spec::write("xdelex", -5, ONE_KEY, references::xdelex)
-        .with(FAST | since(5))
-        .acl(category::STREAM),
+    Spec::write("xdelex", -5, ONE_KEY, references::xdelex).with(FAST).acl(category::STREAM),
     Spec::write("xtrim", -4, ONE_KEY, entries::xtrim).acl(category::STREAM),
     Spec::write("xsetid", -3, ONE_KEY, entries::xsetid).with(DENY_OOM | FAST).acl(category::STREAM),
     Spec::read("xread", -4, STREAMS, read::xread)
-        .with(BLOCKING | STANDALONE | READS_CHANGES | FORMAT_3)
+        .with(BLOCKING | STANDALONE | READS_CHANGES)
         .acl(category::STREAM),
     Spec::write("xreadgroup", -7, STREAMS, read::xreadgroup).with(BLOCKING).acl(category::STREAM),
     Spec::write("xack", -4, ONE_KEY, pending::xack).with(FAST).acl(category::STREAM),
-    Spec::write("xackdel", -6, ONE_KEY, references::xackdel)
-        .with(FAST | since(5))
-        .acl(category::STREAM),
-    Spec::write("xnack", -7, ONE_KEY, release::xnack)
-        .with(FAST | since(RELIABLE_QUEUES))
-        .acl(category::STREAM),
-    Spec::write("xcfgset", -2, ONE_KEY, producers::xcfgset)
-        .with(FAST | since(RELIABLE_QUEUES))
-        .acl(category::STREAM),
+    Spec::write("xackdel", -6, ONE_KEY, references::xackdel).with(FAST).acl(category::STREAM),
+    Spec::write("xnack", -7, ONE_KEY, release::xnack).with(FAST).acl(category::STREAM),
+    Spec::write("xcfgset", -2, ONE_KEY, producers::xcfgset).with(FAST).acl(category::STREAM),
     Spec::write("xidmprecord", 5, ONE_KEY, producers::xidmprecord)
-        .with(DENY_OOM | FAST | since(RELIABLE_QUEUES))
+        .with(DENY_OOM | FAST)
         .acl(category::STREAM),
     Spec::read("xpending", -3, ONE_KEY, pending::xpending).acl(category::STREAM),
     Spec::write("xclaim", -6, ONE_KEY, pending::xclaim).with(FAST).acl(category::STREAM),
     Spec::write("xautoclaim", -6, ONE_KEY, pending::xautoclaim).with(FAST).acl(category::STREAM),
     Spec::family("xgroup", groups::XGROUP),
-    Spec::family("xinfo", info::XINFO).with(FORMAT_3),
+    Spec::family("xinfo", info::XINFO),
     Spec::write("stream.consumer", 6, ONE_KEY, restore::consumer).with(INTERNAL | DENY_OOM),
     Spec::write("stream.pending", 7, ONE_KEY, restore::pending).with(INTERNAL | DENY_OOM),
-    Spec::write("stream.released", 6, ONE_KEY, restore::released)
-        .with(INTERNAL | DENY_OOM | since(RELIABLE_QUEUES)),
-    Spec::write("stream.receipt", -5, ONE_KEY, restore::receipt)
-        .with(INTERNAL | DENY_OOM | since(RELIABLE_QUEUES)),
-    Spec::write("stream.idempotency", 6, ONE_KEY, restore::idempotency)
-        .with(INTERNAL | DENY_OOM | since(RELIABLE_QUEUES)),
+    Spec::write("stream.released", 6, ONE_KEY, restore::released).with(INTERNAL | DENY_OOM),
+    Spec::write("stream.receipt", -5, ONE_KEY, restore::receipt).with(INTERNAL | DENY_OOM),
+    Spec::write("stream.idempotency", 6, ONE_KEY, restore::idempotency).with(INTERNAL | DENY_OOM),
 ];

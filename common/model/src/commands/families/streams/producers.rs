@@ -12,7 +12,7 @@ use bytes::Bytes;
 use collections::types::{Idempotency, Receipt, Stream, StreamId};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
-use super::helpers::{LOOKUP_BYTES, check_upgraded, now_ms, open_existing, parse_id};
+use super::helpers::{LOOKUP_BYTES, now_ms, open_existing, parse_id};
 use crate::commands::arguments::{is_keyword, number};
 use crate::commands::draft::{CommandResult, Draft, Reply, too_long_error};
 use crate::commands::errors::SYNTAX_ERROR;
@@ -43,7 +43,6 @@ impl<'a> Message<'a> {
         draft: &mut Draft<'_>,
         fields: &[[Bytes; 2]],
     ) -> Result<NamedMessage<'a>, Reply> {
-        check_upgraded(draft, "xadd ... idmp")?;
         draft.spend(2 * LOOKUP_BYTES)?;
         let name = self.name.map_or_else(|| content_digest(fields).to_vec().into(), Cow::from);
         check_names(draft, self.producer, &name)?;

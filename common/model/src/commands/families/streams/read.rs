@@ -8,9 +8,9 @@ use collections::types::{Consumer, Group, Stream, StreamEntry, StreamId};
 
 use super::groups::Progress;
 use super::helpers::{
-    LOOKUP_BYTES, append_id_and_fields, array_reply, check_upgraded, count_to_limit, entries_reply,
-    entry_reply, id_reply, ids_after, index_deliveries, no_key_or_group, one_more, open,
-    open_to_read, parse_id, touch_consumer,
+    LOOKUP_BYTES, append_id_and_fields, array_reply, count_to_limit, entries_reply, entry_reply,
+    id_reply, ids_after, index_deliveries, no_key_or_group, one_more, open, open_to_read, parse_id,
+    touch_consumer,
 };
 use crate::commands::arguments::{integer, is_keyword, milliseconds, number};
 use crate::commands::demand::{Demand, FAR_FUTURE_MS, Want};
@@ -214,9 +214,6 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult
         });
     }
     draft.check_elements(&[consumer_name])?;
-    if read.min_idle_ms.is_some() {
-        check_upgraded(draft, "xreadgroup ... claim")?;
-    }
     let mut found = Vec::new();
     for (key, start) in read.keys.iter().zip(starts) {
         draft.step()?;
