@@ -1,37 +1,21 @@
 //! Format versions for everything that nodes write for each other: messages, log entries and files.
 //!
-//! Each program supports a range of versions and announces the range in its hello message. The
-//! leader writes the newest version that every member supports, so two releases can run side by
-//! side in one cluster. A member that the leader has not yet heard from is assumed to support only
-//! the oldest version. See `docs/reference/upgrades.md` for the compatibility guarantees and
-//! `CHANGELOG.md` for the format of each release.
+//! A program links with peers from [`OLDEST_PEER`] on, and announces its range of versions in its
+//! hello message. The leader writes the newest version that every member supports, so this release
+//! and the previous one can run side by side. A member that the leader has not yet heard from is
+//! assumed to support only [`OLDEST_PEER`]. Most constants in this file are *gates*. A gate names
+//! a feature that must wait until the previous release has left the cluster.
 //!
-//! # Versions
+//! Stored data of every format must still open, but only three modules know the formats before
+//! [`OLDEST_PEER`]:
 //!
-//! - Version 3 adds the effects of transactions and their replies, long keys, and the change
-//!   history in checkpoints.
-//! - In version 4, effects may span several entries, and a write lists the keys that were read
-//!   before it. Nodes send progress notifications, datagrams, and frames larger than 16 MiB.
-//! - In version 5, a forwarded transaction carries the version of the node it originated from, a
-//!   blocking pop has a delivery tag, and values may exceed the item size.
-//! - In version 6, a leader that loses its majority logs its resignation, polls have a binary
-//!   encoding, replies carry the causes of their errors, and there are 256 databases.
-//! - Version 7 adds keys longer than 4 KiB, eviction policies other than LRU, a binary encoding for
-//!   small integer sets, effects that change several parts of a value, and logged `GET` replies
-//!   that refer to the stored value. The log records switchovers. The replicated state counts
-//!   client writes (see `RIVALS`). It also records whether the cluster has ever had a watch, and
-//!   whether a client port has gone silent. Servers save their host's redis.conf or ACL file at
-//!   another node's request, and report whether they were started with a password.
-//! - In version 8, the settings may hold a shard layout, which earlier releases would not enforce.
-//!   Streams may hold the state of `XADD IDMP`, `XNACK` and `XREADGROUP ... CLAIM`. Servers can
-//!   start with an eviction policy but no memory limit, so the options recorded in a data directory
-//!   may contain that combination.
-//! - In version 9, the change history has no values, and checkpoints have no events, until the
-//!   cluster's first watch. A stream may record that its limit of 100 receipts was chosen. ACL rules
-//!   may name all commands of Redis 8.12, Valkey 9.2 and their modules. The cluster records the last
-//!   write of `store migrate`. Servers look for each other's scheduled backups, and the leader
-//!   counts the replicas that have a log entry. A shard's layout may record the removal of another
-//!   shard, and load balancers reply to the dashboards of other shards.
+//! | Module | Contents |
+//! | --- | --- |
+//! | `server/state/src/semantics.rs` | the meaning of old log entries |
+//! | `server/storage/src/legacy` | the layouts of old files |
+//! | `host/src/data_dir/legacy.rs` | old settings in data directories |
+//!
+//! `docs/reference/upgrades.md` has the guarantees, and `CHANGELOG.md` the format of each release.
 //!
 //! # Changing a format
 //!
@@ -41,8 +25,8 @@
 //! 2. Write the new format only after the cluster has reached the new version. Every server can
 //!    then read it, including a server that starts from a file or a snapshot. JSON messages may
 //!    gain fields at any time: old programs ignore them, and new programs need a default value.
-//! 3. Raise `OLDEST_PEER` in a later release, once no supported program uses the old format. Files and
-//!    entries in the old format must remain readable.
+//! 3. After the release, raise `OLDEST_PEER` to its format and delete the gates. A gate that decides
+//!    how an entry is applied or a file is read moves to one of the three modules instead.
 //!
 //! With `STORE_REHEARSE=1`, a debug build pretends to support one more version, whose log entries
 //! other builds reject. `tests/processes/upgrades.rs` uses this to rehearse the next upgrade.
@@ -100,10 +84,6 @@ pub const DELIVERY_TAGS: u32 = 5;
 /// separate request is needed.
 pub const RECEIPTS: u32 = 5;
 
-/// The first version in which `store migrate` can save its state in the destination cluster, so
-/// that the state survives if the tool is killed.
-pub const MOVES: u32 = 5;
-
 /// The first version with chunked strings and with values larger than the item size.
 pub const LARGE_VALUES: u32 = 5;
 
@@ -131,10 +111,6 @@ pub const MANDATES: u32 = 5;
 
 /// The first version whose servers send RDB files.
 pub const RDB_FILES: u32 = 5;
-
-/// The first version in which a leader that loses its majority logs a *resignation*, which records
-/// which of its entries were committed.
-pub const RESIGNATIONS: u32 = 6;
 
 /// The first version whose servers can send an RDB file that contains only the functions.
 pub const FUNCTION_FILES: u32 = 6;
@@ -178,9 +154,6 @@ pub const RECORDED_SWITCHOVERS: u32 = 7;
 /// request, and report whether they were started with a password.
 pub const SAVED_FILES: u32 = 7;
 
-/// The first version with keys longer than 4 KiB.
-pub const LONG_KEYS: u32 = 7;
-
 /// The first version in which the replicated state records whether the cluster has ever had a
 /// watch, and whether a client port with subscribers has recently gone silent. Servers use the
 /// first fact to keep the change history small until someone watches it. They use the second to
@@ -210,10 +183,6 @@ pub const SHARDS: u32 = 8;
 /// later copy needs both to recognize what clients have changed.
 pub const COPY_STAMPS: u32 = 9;
 
-/// The first version in which a stream can have idempotent producers, released entries and a
-/// delivery index.
-pub const RELIABLE_QUEUES: u32 = 8;
-
 /// The first version whose leader counts the replicas that have a given log entry, for `WAIT`.
 pub const REPLICA_COUNTS: u32 = 9;
 
@@ -227,12 +196,6 @@ pub const DEPARTURES: u32 = 9;
 
 /// The first version whose load balancers reply to the dashboards of other shards.
 pub const SHARD_OVERVIEWS: u32 = 9;
-
-/// The first version in which a small set of integers is stored as binary numbers.
-pub const INTEGER_SETS: u32 = 7;
-
-/// The first version in which an effect can change several parts of a value.
-pub const HUNKS: u32 = 7;
 
 /// The first version in which the logged reply of a `GET` can refer to the stored value.
 pub const READ_REFERENCES: u32 = 7;

@@ -19,7 +19,7 @@ use model::transaction::{
     Aborted, Budget, Builder, CommandCallback, Interpreter, Reply, ReplyEncoding, ReplyShape,
     RunOutput, Script, ServerInfo, Transaction,
 };
-use model::version::COLLECTIONS;
+use model::version::NEWEST;
 use store_state::command::{Action, Command};
 use store_state::keystore::{Keystore, KeystoreLimits, Lookahead, View};
 use xxhash_rust::xxh3::xxh3_64;
@@ -78,7 +78,7 @@ impl Servers {
             now: self.now,
             facts: &ServerInfo::default,
         };
-        let budget = Budget::full(COLLECTIONS, Duration::ZERO);
+        let budget = Budget::full(Duration::ZERO);
         let done = transaction.run(&view, &mut NoScripts, budget);
         let has_run = matches!(&done.reply, Reply::Array(all) if !all.iter().any(Reply::is_error));
         assert!(has_run, "a command has failed: {:?}", done.reply);
@@ -164,7 +164,7 @@ fn main() {
         keystores: std::array::from_fn(|_| Keystore::new(KeystoreLimits::default())),
         lookahead: Lookahead::default(),
         unapplied: VecDeque::new(),
-        now: Stamp { clock_ms: 1_800_000_000_000, offset_ms: 0, version: COLLECTIONS },
+        now: Stamp { clock_ms: 1_800_000_000_000, offset_ms: 0, version: NEWEST },
     };
 
     // Exclude the first third from the measurement, because it also allocates the fixed overhead.

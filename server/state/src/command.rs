@@ -51,7 +51,9 @@ use model::operation::{
 };
 use model::settings::Change;
 use model::transaction::{Effects, Flushes};
-use model::version::{BUNDLES, LONG_WORK, NEWEST, RESIGNATIONS, TRANSACTIONS, is_rehearsing};
+use model::version::{FIRST_FORMAT, NEWEST, is_rehearsing};
+
+use crate::semantics::Semantics;
 
 /// A decoded command, which borrows from the entry's payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -269,7 +271,8 @@ impl raft::Payload for Payload {
     }
 
     fn resignation(&self, keeps: raft::Index) -> Option<Self> {
-        let stamp = Command::decode_stamp(&self.0).ok().filter(|it| it.version >= RESIGNATIONS)?;
+        let stamp = Command::decode_stamp(&self.0).ok();
+        let stamp = stamp.filter(|it| Semantics::of(it.version).has_resignations)?;
         let mut bytes = Vec::new();
         Command::new(stamp, None, Action::Resign { keeps }).encode(&mut bytes);
         Some(Payload(bytes.into()))
@@ -446,9 +449,10 @@ impl<'a> Command<'a> {
     #[inline]
     pub fn decode(mut bytes: &'a [u8]) -> Result<Self, CommandError> {
         let (stamp, id) = take_stamp(&mut bytes)?;
+        let semantics = Semantics::of(stamp.version);
         let action = match bytes {
             [CLOCK] => Action::Clock,
-            [RESIGN, rest @ ..] if rest.len() == 8 && stamp.version >= RESIGNATIONS => {
+            [RESIGN, rest @ ..] if rest.len() == 8 && semantics.has_resignations => {
                 Action::Resign { keeps: { rest }.get_u64_le() }
             }
             [CHECK, algorithm] => Action::Check { algorithm: *algorithm },
@@ -465,16 +469,16 @@ impl<'a> Command<'a> {
             [CONFIGURE, change @ ..] => {
                 decode_settings_change(change).map(|_| Action::Configure { change })?
             }
-            [EFFECTS, effects @ ..] if stamp.version >= TRANSACTIONS => {
+            [EFFECTS, effects @ ..] if semantics.has_effects => {
                 Action::Effects(Effects::decode(effects).ok_or(CommandError::Effects)?)
             }
-            [BUNDLE, bundle @ ..] if stamp.version >= BUNDLES => {
+            [BUNDLE, bundle @ ..] if semantics.has_bundles => {
                 Action::Bundle(Bundle::decode(bundle).ok_or(CommandError::Effects)?)
             }
-            [PART, part @ ..] if stamp.version >= LONG_WORK => {
+            [PART, part @ ..] if semantics.has_series => {
                 Action::Part(Part::decode(part).ok_or(CommandError::Effects)?)
             }
-            [READS, rest @ ..] if stamp.version >= LONG_WORK => {
+            [READS, rest @ ..] if semantics.has_reads => {
                 return decode_with_reads(stamp, id, rest);
             }
             [FORMAT_0, operation @ ..] => Action::Format0(Operation::decode(operation)?),
@@ -515,11 +519,12 @@ fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandEr
         kind &= !REHEARSED;
     }
 
-    // The bits other than the two flags identify the format version. Format 1 has no offset.
+    // The bits other than the two flags identify the format version.
     let format = kind & !(HAS_REQUEST_ID | HAS_OFFSET);
-    let version = (1..NEWEST + 1).rev().find(|version| FORMAT_BITS[*version as usize] == format);
     let version =
-        version.filter(|it| *it > 1 || kind & HAS_OFFSET == 0).ok_or(CommandError::Stamp(kind))?;
+        (FIRST_FORMAT..NEWEST + 1).rev().find(|version| FORMAT_BITS[*version as usize] == format);
+    let version = version.filter(|it| Semantics::of(*it).has_offsets || kind & HAS_OFFSET == 0);
+    let version = version.ok_or(CommandError::Stamp(kind))?;
     let clock_ms = bytes.try_get_u64_le().map_err(short)?;
     let offset_ms =
         if kind & HAS_OFFSET == 0 { 0 } else { bytes.try_get_u64_le().map_err(short)? };

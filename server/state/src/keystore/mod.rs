@@ -46,7 +46,7 @@ mod tests;
 
 pub use checkpoint::{FrozenKeystore, Program, Restorer, RetainedBytes, Sections};
 pub use dataset::export::{Export, ExportStop};
-pub use dataset::{Evicted, KeystoreLimits, Reclaimed, Victims, encode_settings, format0};
+pub use dataset::{Evicted, KeystoreLimits, Reclaimed, Victims, encode_settings};
 pub use feeds::{Excerpt, Gap, History, HistoryPolicy, Ring};
 pub use indexes::{common_prefix, index_key};
 pub use items::{Databases, GROUPS, ItemLiveness, KeyHasher, Position, Sum, Work, WorkShare};

@@ -37,8 +37,8 @@ impl Digest {
     ) -> Self {
         let settings = encode_settings(settings).map_or(0, |json| xxh3_64(&json));
         let swaps = keyspace.table.databases.encode().map_or(0, |bytes| xxh3_64(&bytes));
-        let metadata_digest =
-            sessions.digest(keyspace.position.version).wrapping_add(settings).wrapping_add(swaps);
+        let sessions = sessions.digest(keyspace.position.semantics());
+        let metadata_digest = sessions.wrapping_add(settings).wrapping_add(swaps);
         let tombstones = Arc::clone(&keyspace.tombstones);
         let complete_at_swept = if tombstones.is_empty() { swept } else { swept + SHARDS };
         Digest {

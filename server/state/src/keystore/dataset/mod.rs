@@ -8,7 +8,6 @@ pub(super) mod digest;
 pub(super) mod eviction;
 mod expiry;
 pub(super) mod export;
-pub mod format0;
 pub(super) mod rules;
 pub(super) mod saved_usages;
 pub(super) mod series;
@@ -27,6 +26,7 @@ use crate::command::decode_settings_change;
 use crate::keystore::feeds::Feeds;
 use crate::keystore::indexes::Indexes;
 use crate::keystore::items::{Budget, Garbage, ItemRef, Keyspace, Scratch};
+use crate::semantics::Semantics;
 use digest::Digest;
 use export::Export;
 use unreported::UnreportedExpiries;
@@ -149,7 +149,8 @@ pub(crate) fn to_found(item: ItemRef<'_>, present: Stamp, reads: bool) -> ItemWi
     if item.deadline_ms != 0 {
         // The deadline was rounded up when it was set. Subtract that margin first, and then round
         // the TTL up to whole seconds.
-        let added_ms = if present.version >= 2 { 1 } else { EXPIRY_STEP_MS };
+        let added_ms =
+            if Semantics::of(present.version).exact_deadlines { 1 } else { EXPIRY_STEP_MS };
         let left_ms = item.deadline_ms.saturating_sub(present.clock_ms);
         ttl_s = Some(left_ms.saturating_sub(added_ms).div_ceil(1000));
         item.deadline_ms = present.deadline_in_unix_ms(item.deadline_ms);

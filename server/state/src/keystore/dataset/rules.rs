@@ -14,10 +14,10 @@ use model::operation::{
 };
 use model::response::Prefetcher;
 use model::transaction::{Base, Edit, Effect, Put, Spliced, Swap};
-use model::version::{COLLECTIONS, LARGE_VALUES};
 
 use super::Dataset;
 use crate::keystore::items::{HashedKey, ItemRef, detached};
+use crate::semantics::Semantics;
 
 /// State shared by all changes of one transaction.
 pub(crate) struct EditContext {
@@ -141,12 +141,13 @@ pub(crate) trait WriteTarget {
         let (change, outcome) =
             operation.apply(old.filter(|it| it.is_plain()).map(ItemRef::view), stamp);
         let has_collection = old.is_some_and(|it| !it.is_plain());
+        let semantics = Semantics::of(stamp.version);
         match change {
             Change::Keep => {}
             // The operation saw no item, but the key holds one that memcached clients cannot see.
             // Only `set` may overwrite that item.
             Change::Put { .. }
-                if has_collection && stamp.version >= COLLECTIONS && !operation.is_set() =>
+                if has_collection && semantics.protects_collections && !operation.is_set() =>
             {
                 let is_store = outcome == Outcome::Stored;
                 return if is_store { Outcome::NotStored } else { Outcome::NotFound };
@@ -161,7 +162,7 @@ pub(crate) trait WriteTarget {
                 let key = at.key;
                 let head = ItemView { key, flags, cas, deadline_ms, marks, ..ItemView::default() };
                 match value {
-                    NewValue::Appended(more) if stamp.version >= LARGE_VALUES => {
+                    NewValue::Appended(more) if semantics.has_string_trees => {
                         self.append(at, head, more);
                     }
                     _ => self.store(Some(EventKind::Set), at.hash, head, value),
@@ -217,7 +218,7 @@ pub(crate) trait WriteTarget {
         let head = ItemView { key: at.key, deadline_ms, marks: marks.unwrap_or(old.marks), ..old };
 
         // Move a long value out of the item, so that later metadata changes need not copy it.
-        let may_detach = self.dataset().keyspace.position.version >= LARGE_VALUES;
+        let may_detach = self.dataset().keyspace.position.semantics().has_string_trees;
         if is_long && may_detach {
             let tree = detached::detach(self.item(at).map_or(b"", |old| old.view().value));
             self.record_copy(tree.totals().bytes);

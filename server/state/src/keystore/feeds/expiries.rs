@@ -22,6 +22,7 @@ use super::notifications::notify_expired;
 use super::ring::Ring;
 use crate::keystore::indexes::deadlines::Deadlines;
 use crate::keystore::items::{Budget, Due, Keyspace, Position};
+use crate::semantics::Semantics;
 
 /// The cost of one step. Each expiry takes two steps: one to find its item and one to record its
 /// event.
@@ -68,7 +69,8 @@ impl Expiries {
         stamp: Stamp,
     ) -> Self {
         let Stamp { clock_ms, version, .. } = stamp;
-        let events = events.in_format(version.max(position.version));
+        let has_events = Semantics::of(version.max(position.version)).has_keyspace_events;
+        let events = if has_events { events } else { KeyspaceEvents::default() };
         let next = Due::first_after(position.alive.clock_ms);
         Expiries { index, events, clock_ms, next, found: BinaryHeap::new(), found_ms: 0 }
     }

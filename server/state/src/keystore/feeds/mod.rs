@@ -38,9 +38,9 @@ impl Feeds {
     /// Publishes a keyspace notification for the current entry, if its class is enabled.
     #[inline]
     pub(crate) fn notify(&mut self, keyspace: &Keyspace, event: (Class, &str), key: (Db, &[u8])) {
-        if self.keyspace_events.is_on() {
-            let at = &keyspace.position;
-            self.keyspace_events.in_format(at.version).announce(event, key, &mut |to, payload| {
+        let at = &keyspace.position;
+        if self.keyspace_events.is_on() && at.semantics().has_keyspace_events {
+            self.keyspace_events.announce(event, key, &mut |to, payload| {
                 self.ring.add((keyspace, at.applied), Audience::Channel, to, payload);
             });
         }

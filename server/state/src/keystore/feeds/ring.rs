@@ -24,7 +24,6 @@ use model::limits::{
     LARGE_MESSAGES_BYTES, MAX_ENTRY_MESSAGE_BYTES, MAX_ITEM_BYTES, MESSAGE_RING_BYTES,
 };
 use model::operation::{Audience, CHANNELS_DB, EventId, Message, Messages, Omission, TopicKind};
-use model::version::{OMISSIONS, UNWATCHED_FEEDS};
 
 use crate::keystore::items::Keyspace;
 
@@ -268,7 +267,7 @@ impl Ring {
     fn drop_unneeded(&mut self, keyspace: &Keyspace) {
         // `SILENT_PORT` exists if a port has stopped polling.
         if self.chunk_bytes <= MIN_RETAINED_BYTES
-            || keyspace.position.version < UNWATCHED_FEEDS
+            || !keyspace.position.semantics().records_silent_ports
             || keyspace.get(CHANNELS_DB, &SILENT_PORT).is_some()
         {
             return;
@@ -356,7 +355,8 @@ impl Burst {
         self.second_bytes += bytes;
         let is_within_limits = self.second_bytes <= UNFILTERED_BYTES_PER_SECOND
             && self.entry_bytes + bytes <= MAX_ENTRY_MESSAGE_BYTES;
-        let may_omit = message.audience != Audience::Port && keyspace.position.version >= OMISSIONS;
+        let may_omit =
+            message.audience != Audience::Port && keyspace.position.semantics().omits_bursts;
         let topics =
             (!is_within_limits && may_omit).then(|| topics_of(keyspace, message)).flatten();
         let decision =

@@ -5,8 +5,7 @@
 //! stores the locks again, with the same value, token and deadline, and everything else can treat
 //! them as ordinary items. This costs time for each lock, but none for other items.
 //!
-//! In format 1, flushes and prefix deletes also remove locks. A format 1 entry keeps that meaning,
-//! both in an old log and in a cluster that still has a format 1 server.
+//! In format 1, flushes and prefix deletes also remove locks. A format 1 entry keeps that meaning.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};

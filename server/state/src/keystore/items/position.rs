@@ -9,11 +9,12 @@ use std::ops::Bound::{Included, Unbounded};
 
 use model::operation::Stamp;
 use model::response::MissReason;
-use model::version::{FIRST_FORMAT, RIVALS};
+use model::version::FIRST_FORMAT;
 
 use super::databases::{DatabaseId, PerDatabase};
 use super::item_ref::ItemRef;
 use super::sums::Sum;
+use crate::semantics::Semantics;
 
 /// The replicated state other than the items and the sessions.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -39,9 +40,6 @@ pub struct Position {
     pub sum: Sum,
 }
 
-/// The first format in which locks survive flushes and prefix deletes.
-const LOCKS_SURVIVE_SINCE: u32 = 2;
-
 impl Default for Position {
     fn default() -> Self {
         let (applied, cas_counter, alive, offset_ms, flush_at_ms, skips, sum) = Default::default();
@@ -61,11 +59,17 @@ impl Default for Position {
 }
 
 impl Position {
-    /// Counts a client's write if `has_changed` is set. Nothing is counted before format 7, whose
-    /// checkpoints are the first to store the count.
+    /// Counts a client's write if `has_changed` is set and the format counts writes.
     #[inline]
     pub(crate) fn count_write(&mut self, has_changed: bool) {
-        self.writes = self.writes.wrapping_add(u64::from(has_changed && self.version >= RIVALS));
+        let counts = has_changed && self.semantics().counts_writes;
+        self.writes = self.writes.wrapping_add(u64::from(counts));
+    }
+
+    /// Returns the rules of the highest format applied so far.
+    #[inline(always)]
+    pub fn semantics(&self) -> Semantics {
+        Semantics::of(self.version)
     }
 
     /// Returns the time and format version as of the last entry.
@@ -83,7 +87,7 @@ impl Position {
 
     /// Returns whether locks survive flushes and prefix deletes in the current format version.
     pub(crate) fn keeps_locks(&self) -> bool {
-        self.version >= LOCKS_SURVIVE_SINCE
+        self.semantics().locks_survive_flush
     }
 
     /// Hides the items that expire or are flushed by `until_ms` from reads. `first` is the id of

@@ -24,16 +24,16 @@ use bytes::Bytes;
 use model::operation::{DATABASES, OpenSession, Operation, Outcome, Stamp};
 use model::response::PREFETCH_KEYS;
 use model::transaction::{Edit, Effect, Effects, Reply};
-use model::version::TRANSACTIONS;
 
 use super::Keystore;
 use crate::command::{Action, Command, HOUSEKEEPING_REPLY, Part, RequestId};
-use crate::keystore::dataset::format0::{ITEM_INDEX, is_number};
 use crate::keystore::dataset::rules::{EditContext, WriteTarget};
 use crate::keystore::dataset::{Dataset, Evicted};
 use crate::keystore::feeds::expiries::ExpirySource;
 use crate::keystore::items::{HiddenItems, WorkShare, hash};
 use crate::keystore::sessions::{Body, ReferringReply, WriteStatus, uncounted_ms};
+use crate::semantics::Semantics;
+use crate::semantics::format0::{ITEM_INDEX, is_number};
 
 /// The result of [`Keystore::apply`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,10 +59,10 @@ pub enum Applied {
 
 /// Extends the hash of skipped entries, `skips`, with the entry at `index`.
 pub(crate) fn extend_skips_hash(skips: u64, index: u64, command: &Command<'_>) -> u64 {
-    // Checkpoints of formats before `TRANSACTIONS` do not store the hash. Entries of those formats
-    // must leave it unchanged, or a server that loaded such a checkpoint would compute a different
-    // one.
-    if command.version < TRANSACTIONS { skips } else { hash::chained(&index.to_le_bytes(), skips) }
+    match Semantics::of(command.version).guards_cover_skips {
+        true => hash::chained(&index.to_le_bytes(), skips),
+        false => skips,
+    }
 }
 
 /// The outcome that represents the reply `OK`, so that the session table does not have to store its
@@ -409,7 +409,7 @@ impl Keystore {
     #[inline(always)]
     fn record(&mut self, id: RequestId, outcome: Outcome, body: Option<Body>) {
         self.sessions.record_with(id, outcome, body, self.clock_ms(), self.applied());
-        self.sessions.limit_bodies(self.data.keyspace.position.version);
+        self.sessions.limit_bodies(self.data.keyspace.position.semantics());
     }
 
     /// Adds the current entry's part to the series, and starts applying the series if this is its

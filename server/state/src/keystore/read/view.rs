@@ -18,7 +18,6 @@ use model::transaction::{
     BYTES_PER_ITEM, Edit, Effect, Effects, HistorySummary, QueueMeasurement, Reply, RunOutput,
     ServerInfo, Size, Source, Spliced, StoredItem, Swap,
 };
-use model::version::LARGE_VALUES;
 
 use super::lookahead::{Keyed, Lookahead, Unapplied};
 use crate::command::{Fragment, Piece};
@@ -59,9 +58,8 @@ impl View<'_> {
     #[inline(never)]
     pub fn encode_reply(&self, done: &RunOutput, out: &mut Vec<u8>) {
         let effects = done.effects(None, &[]);
-        let may_refer = done.reply.bytes() > ReferringReply::MIN_STRING_BYTES
-            && effects.flushes.is_empty()
-            && self.now.version >= LARGE_VALUES;
+        let may_refer =
+            done.reply.bytes() > ReferringReply::MIN_STRING_BYTES && effects.flushes.is_empty();
         if may_refer
             && let Some((db @ ..DATABASES, key)) = effects.first_key()
             && let Some(item) = self.item(db, key).filter(|it| it.item_type() == ItemType::String)
@@ -130,8 +128,7 @@ impl View<'_> {
         // `last` holds everything that is not in a part yet. The part being built consists of the
         // first `bytes` bytes of its changes. A very large change gets fragments of its own.
         for (effect, length) in effects.iter_with_sizes() {
-            let is_large =
-                length > MAX_PARTS_PER_CHANGE * part_bytes && self.now.version >= LARGE_VALUES;
+            let is_large = length > MAX_PARTS_PER_CHANGE * part_bytes;
             let is_full = bytes >= part_bytes || work_bytes >= WORK_PER_BYTE * part_bytes;
             if is_full || (is_large && bytes > 0) {
                 let changes = &last.changes[..bytes];

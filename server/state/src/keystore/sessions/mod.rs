@@ -49,10 +49,10 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use model::operation::{Outcome, Stamp};
-use model::version::{COLLECTIONS, LARGE_VALUES};
 
 use super::items::hash;
 use crate::command::RequestId;
+use crate::semantics::Semantics;
 
 pub(crate) use body::{Body, ReferringReply};
 
@@ -73,11 +73,11 @@ pub const MAX_ALL_REPLIES: usize = 1 << 20;
 /// longest possible string alongside other replies.
 pub const MAX_REPLY_BYTES: usize = 640 * 1024 * 1024;
 
-/// The maximum memory for transaction replies before [`LARGE_VALUES`].
-const FORMAT_4_REPLY_BYTES: usize = 64 * 1024 * 1024;
+/// The maximum memory for transaction replies without [`Semantics::has_large_replies`].
+const SMALL_REPLY_BYTES: usize = 64 * 1024 * 1024;
 
-/// From [`LARGE_VALUES`] on, the digest omits the replies if their total size exceeds this, because
-/// it must be computed within one turn.
+/// With [`Semantics::has_large_replies`], the digest omits the replies if their total size exceeds
+/// this, because it must be computed within one turn.
 const MAX_DIGESTED_REPLY_BYTES: usize = 8 * 1024 * 1024;
 
 /// The memory overhead of each stored transaction reply.
@@ -295,10 +295,10 @@ impl Sessions {
         }
     }
 
-    /// Keeps the transaction replies within the budget for format `version`.
+    /// Keeps the transaction replies within the budget of the format.
     #[inline]
-    pub(super) fn limit_bodies(&mut self, version: u32) {
-        let format_limit = if version < LARGE_VALUES { FORMAT_4_REPLY_BYTES } else { usize::MAX };
+    pub(super) fn limit_bodies(&mut self, semantics: Semantics) {
+        let format_limit = if semantics.has_large_replies { usize::MAX } else { SMALL_REPLY_BYTES };
         let budget = self.limits.reply_bytes.min(format_limit);
         if self.body_bytes > budget {
             self.drop_bodies(budget);
@@ -375,8 +375,9 @@ impl Sessions {
     ///
     /// The hash starts at 0. Each session replaces it with the XXH3-64 of that session's bytes in
     /// [`Sessions::encode`], seeded with the previous value.
-    pub(super) fn digest(&self, version: u32) -> u64 {
-        let with_bodies = version < LARGE_VALUES || self.body_bytes <= MAX_DIGESTED_REPLY_BYTES;
+    pub(super) fn digest(&self, semantics: Semantics) -> u64 {
+        let with_bodies =
+            !semantics.has_large_replies || self.body_bytes <= MAX_DIGESTED_REPLY_BYTES;
         let mut bytes = Vec::new();
         self.table.iter().fold(0, |before, (id, slot)| {
             bytes.clear();
@@ -522,5 +523,6 @@ pub const LONGEST_PAUSE_MS: u64 = 10_000;
 #[inline]
 pub(crate) fn uncounted_ms(clock_ms: u64, next: Stamp) -> u64 {
     let pause_ms = next.clock_ms.saturating_sub(clock_ms);
-    if next.version >= COLLECTIONS { pause_ms.saturating_sub(LONGEST_PAUSE_MS) } else { 0 }
+    let is_discounted = Semantics::of(next.version).discounts_pauses;
+    if is_discounted { pause_ms.saturating_sub(LONGEST_PAUSE_MS) } else { 0 }
 }

@@ -1,6 +1,6 @@
 //! Tests what happens to a history of values when a cluster that has had no watch is upgraded.
 
-use model::version::{KEY_HISTORY, UNWATCHED_FEEDS};
+use model::version::KEY_HISTORY;
 
 use super::databases::NOW;
 use super::*;
@@ -28,7 +28,7 @@ fn upgraded(records_watches_since: u32) -> Keystore {
 
 #[test]
 fn upgrade_drops_values_that_are_known_to_be_unwatched() {
-    let keystore = upgraded(UNWATCHED_FEEDS);
+    let keystore = upgraded(crate::semantics::records_watches_since(true));
     assert!(!keystore.history().has_values() && keystore.history().bytes() < 100);
 }
 

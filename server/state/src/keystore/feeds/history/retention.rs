@@ -17,10 +17,11 @@
 
 use model::operation::EventId;
 use model::settings::{ClusterSettings, HISTORY_SIZE, TRACKED, WATCHED};
-use model::version::{KEY_HISTORY, TRANSACTIONS};
+use model::version::KEY_HISTORY;
 
 use super::History;
 use crate::keystore::items::{Garbage, Position};
+use crate::semantics::Semantics;
 
 /// The factor by which the history is smaller while no client reads it.
 const UNREAD_SIZE_DIVISOR: u64 = 32;
@@ -132,9 +133,9 @@ impl History {
         let restriction =
             policy.filter(|it| !it.has_explicit_size && !is_requested && inherited_until.is_none());
 
-        // Watches exist from `TRANSACTIONS` on. Until `KEY_HISTORY`, a leader of an earlier release
-        // may begin a watch at a position for which it expects all servers to have values.
-        let is_before = |newer| (TRANSACTIONS..newer).contains(&version);
+        // Until `KEY_HISTORY`, a leader of an earlier release may begin a watch at a position for
+        // which it expects all servers to have values.
+        let is_before = |newer| Semantics::of(version).has_watches && version < newer;
         let omits_values = restriction.is_some() && !is_before(KEY_HISTORY);
         let is_small =
             restriction.is_some_and(|it| !is_tracked && !is_before(it.records_watches_since));

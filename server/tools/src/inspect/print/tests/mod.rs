@@ -215,7 +215,7 @@ fn printed(flushes: &[Db], effects: &[Effect<'_>], all: bool) -> [String; 2] {
         changes: &changes,
     });
     let write = Command::write(1, None, Operation::Delete(Delete { key: b"k".as_slice() }));
-    Command { action, version: model::version::TRANSACTIONS, ..write }.encode(&mut bytes);
+    Command { action, version: 3, ..write }.encode(&mut bytes);
     let entry = Entry { index: 3, term: 1, body: Body::Command(Payload(bytes.into())) };
     let mut lines = [Vec::new(), Vec::new()];
     text::log_line(&mut lines[0], &entry, all).unwrap();
