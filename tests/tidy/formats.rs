@@ -17,10 +17,10 @@ const EXCEPTION: &str = "let is_exact = version > FIRST_FORMAT;";
 /// The names of variables, fields and functions that hold a format.
 const NAMES: &[&str] = &["version", "format", "newest", "newest_format", "origin", "since"];
 
-/// Splits code into words and comparison operators. Parentheses and spaces are dropped, and every
-/// other character is a token of its own.
+/// Splits code into comparison operators and paths like `stamp.version`. Parentheses and spaces are
+/// dropped, and every other character is a token of its own.
 fn tokens(code: &str) -> Vec<&str> {
-    let class = |c: u8| (c.is_ascii_alphanumeric() || c == b'_', b"<>=!".contains(&c));
+    let class = |c: u8| (c.is_ascii_alphanumeric() || b"_.".contains(&c), b"<>=!".contains(&c));
     let runs =
         code.as_bytes().chunk_by(|a, b| class(*a) == class(*b) && class(*a) != (false, false));
     let runs = runs.filter_map(|run| str::from_utf8(run).ok());
@@ -30,7 +30,11 @@ fn tokens(code: &str) -> Vec<&str> {
 /// Returns whether a line of code tests for an old format, or writes one. A comparison with
 /// `OLDEST_PEER` as a number counts too, because it distinguishes the formats before it.
 fn names_old_format(line: &str) -> bool {
-    let is_name = |token: &str| NAMES.contains(&token);
+    // Most lines need no tokens, which are slow in a debug build.
+    if !NAMES.iter().any(|name| line.contains(name)) {
+        return false;
+    }
+    let is_name = |token: &str| token.rsplit('.').next().is_some_and(|it| NAMES.contains(&it));
     let is_number = |token: &str| token.parse().is_ok_and(|it| (1..=OLDEST_PEER).contains(&it));
     let is_old = |token: &str| token == "FIRST_FORMAT" || is_number(token);
     let tokens = tokens(line.split("//").next().unwrap_or(""));
