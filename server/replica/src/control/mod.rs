@@ -331,7 +331,7 @@ impl Replica {
                 self.members.record_claimed_incarnation(peer, incarnation);
             }
             Input::OutdatedMember(peer) => {
-                if let Some(why) = driver.local.refusal_of_outdated(peer) {
+                if let Some(why) = driver.local.note_outdated_member(peer) {
                     shutdown.refuse(why);
                 }
             }

@@ -41,6 +41,9 @@ pub struct LocalState {
     pub(in crate::requests) integrity: Integrity,
     pub(in crate::requests) clock: Clock,
     pub(crate) versions: Versions,
+    /// Whether this server exits at the end of the turn, because a member runs an old release. It
+    /// must not raise the log's format until then.
+    pub(super) has_outdated_member: bool,
     pub(crate) obstacles: Obstacles,
     pub(crate) progress: Progress,
     pub(crate) telemetry: Telemetry,
@@ -81,6 +84,7 @@ impl LocalState {
             integrity: Integrity::default(),
             clock: Clock::default(),
             versions: Versions::new(process.newest),
+            has_outdated_member: false,
             obstacles: Obstacles::default(),
             progress: Progress::default(),
             process,
@@ -161,6 +165,9 @@ impl LocalState {
     /// Like [`LocalState::propose_internal`], but uses `stamp`, or the stamp of the [`WriteLock`]
     /// if one is held.
     pub(crate) fn propose_stamped(&mut self, now: Now, stamp: Stamp, action: Action<'_>) -> bool {
+        if self.has_outdated_member {
+            return false;
+        }
         let changes_no_item = matches!(
             action,
             Action::Check { .. } | Action::Verdict { .. } | Action::Configure { .. }

@@ -57,10 +57,11 @@ impl LocalState {
         }
     }
 
-    /// Returns why this server must exit after finding that `peer` runs an old release. Returns
+    /// Records that `peer` runs an old release, and returns why this server must exit. Returns
     /// `None` if the log has a current format already, so that only an upgrade can help `peer`.
-    pub(crate) fn refusal_of_outdated(&self, peer: NodeId) -> Option<String> {
+    pub(crate) fn note_outdated_member(&mut self, peer: NodeId) -> Option<String> {
         let member = self.roster().member_info(peer)?;
-        (self.newest_stamp().version < OLDEST_PEER).then(|| outdated_member_message(&member.name))
+        self.has_outdated_member |= self.newest_stamp().version < OLDEST_PEER;
+        self.has_outdated_member.then(|| outdated_member_message(&member.name))
     }
 }

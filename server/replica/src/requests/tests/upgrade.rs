@@ -92,12 +92,22 @@ fn outdated_member_stops_only_a_server_whose_log_is_outdated() {
         Vec::from_iter(members.into_iter().map(|member| member.id.0))
     };
     assert_eq!(suspects(&mut cluster), [1, 3]);
-    let why = cluster.driver(2).local.refusal_of_outdated(NodeId(3)).unwrap();
+    let why = cluster.driver(2).local.note_outdated_member(NodeId(3)).unwrap();
     assert!(why.starts_with("srv-3 runs a release before 1.1.0"), "{why}");
     assert!(why.contains("to 1.1.0 first, or stop all nodes"), "{why}");
 
     cluster.sync(2);
     cluster.pass_ms(5);
     assert!(suspects(&mut cluster).is_empty());
-    assert_eq!(cluster.driver(2).local.refusal_of_outdated(NodeId(3)), None);
+    assert_eq!(cluster.driver(1).local.note_outdated_member(NodeId(3)), None);
+}
+
+#[test]
+fn leader_keeps_an_outdated_format_once_it_has_met_an_outdated_member() {
+    let mut cluster = with_uncommitted_entry(OLDEST_PEER - 1);
+    let last = cluster.last_index(1);
+    assert!(cluster.driver(1).local.note_outdated_member(NodeId(3)).is_some());
+    cluster.sync(2);
+    cluster.play(1, &set("k", "v")).expect_none();
+    assert_eq!((cluster.last_index(1), applied_format(&mut cluster, 1)), (last, OLDEST_PEER - 1));
 }
