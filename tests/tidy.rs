@@ -9,6 +9,8 @@ mod patch;
 
 #[path = "tidy/api.rs"]
 mod api;
+#[path = "tidy/formats.rs"]
+mod formats;
 #[path = "tidy/imports.rs"]
 mod imports;
 
@@ -242,6 +244,7 @@ fn every_rule_names_an_existing_path() {
     let named = BANNED.iter().map(|it| it.room).chain(FREE.iter().map(|it| it.0));
     let named =
         named.chain(imports::ORDER.iter().map(|it| it.0)).chain(api::PUBLIC).chain(api::EARLIER);
+    let named = named.chain(formats::LEGACY).chain(formats::FOREIGN);
     let empty = named.filter(|room| !files.iter().any(|(name, _)| name.starts_with(room)));
     assert_none("rooms without files", &Vec::from_iter(empty.map(str::to_owned)));
 }

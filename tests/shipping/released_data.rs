@@ -54,6 +54,7 @@ fn data_directory_of_each_release_starts_again() {
     each_release(|stored| {
         stored.types("store up").expect(0).says("restarted");
         stored.assert_served(5002, "up");
+        stored.assert_current_rules(5002);
         let settings = fs::read_to_string(stored.path("store-data/lb-1/settings.json")).unwrap();
         assert!(settings.contains(r#""expect": "3""#), "{settings}");
         stored.types("store stop srv-2 && store addsrv --name srv-2 && store addsrv").expect(0);
@@ -74,6 +75,7 @@ fn the_fixed_cluster_of_each_release_starts_again() {
         };
         let _servers = [1, 2, 3].map(start);
         stored.assert_served(7002, "fixed");
+        stored.assert_current_rules(7002);
     });
 }
 
@@ -84,6 +86,7 @@ fn the_backup_of_each_release_is_restored() {
             .types("store restore items.backup --dir new && store up --servers 1 --dir new")
             .expect(0);
         stored.assert_served(5002, "up");
+        stored.assert_current_rules(5002);
     });
 }
 

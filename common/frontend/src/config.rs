@@ -14,7 +14,6 @@ use model::limits::{
     REQUEST_DEADLINE, SESSION_REFRESHED_AFTER, SESSION_RENEWED_AFTER, SESSION_TTL, SizeLimits,
 };
 use model::settings::{MAX_ITEM_SIZE, Options};
-use model::version::NEWEST;
 use tokio::net::TcpListener;
 
 use crate::access::{
@@ -325,7 +324,7 @@ impl PortConfig {
 
     /// Returns the maximum value size for memcached's commands.
     pub(crate) fn item_size(&self) -> usize {
-        SizeLimits::new(self.value_limit(), NEWEST).item
+        SizeLimits::new(self.value_limit()).item
     }
 
     /// Returns how many maximum-size items fit in one reply between servers, including their keys

@@ -10,19 +10,11 @@
 
 use std::time::Duration;
 
-use crate::version::LARGE_VALUES;
-
 /// The maximum length of a memcached key in bytes (memcached `doc/protocol.txt`, "Keys").
 pub const MAX_KEY_BYTES: usize = 250;
 
 /// The maximum length in bytes of a key in a transaction, and therefore of a Redis client's key.
 pub const MAX_LONG_KEY_BYTES: usize = 64 * 1024;
-
-/// Returns the maximum key length in a cluster that writes format `version`.
-#[inline]
-pub const fn max_key_bytes(version: u32) -> usize {
-    if version >= crate::version::LONG_KEYS { MAX_LONG_KEY_BYTES } else { 4 * 1024 }
-}
 
 /// The longest prefix that a client may watch or track. Hot-key statistics skip longer keys.
 pub const MAX_PREFIX_BYTES: usize = 4 * 1024;
@@ -51,23 +43,20 @@ pub struct SizeLimits {
 }
 
 impl SizeLimits {
-    /// Returns the limits for a client port whose value limit is `limit`, in a cluster that writes
-    /// format `version`. `limit` is `max-item-size` if that is set, and [`MAX_STRING_BYTES`]
-    /// otherwise.
+    /// Returns the limits for a client port whose value limit is `limit`. That is `max-item-size`
+    /// if it is set, and [`MAX_STRING_BYTES`] otherwise.
     #[inline]
-    pub const fn new(limit: usize, version: u32) -> SizeLimits {
-        let is_set = limit != MAX_STRING_BYTES;
-        let item = if is_set { limit } else { DEFAULT_MAX_VALUE_BYTES };
-        if is_set || version < LARGE_VALUES {
+    pub const fn new(limit: usize) -> SizeLimits {
+        if limit != MAX_STRING_BYTES {
             return SizeLimits {
-                item,
-                string: item,
-                element: item,
+                item: limit,
+                string: limit,
+                element: limit,
                 transaction: MAX_PLAIN_TRANSACTION_BYTES,
             };
         }
         SizeLimits {
-            item,
+            item: DEFAULT_MAX_VALUE_BYTES,
             string: limit,
             element: MAX_ELEMENT_BYTES,
             transaction: MAX_TRANSACTION_BYTES,
@@ -107,8 +96,8 @@ pub const MAX_TRANSACTION_ARGS: usize = 8 * MAX_COMMANDS;
 /// The maximum size of a transaction, which matches Redis's `client-query-buffer-limit`.
 pub const MAX_TRANSACTION_BYTES: usize = 1024 * 1024 * 1024;
 
-/// The maximum size of a transaction when `max-item-size` is set or the cluster's format predates
-/// large values: 64 MiB, plus space for keys and commands.
+/// The maximum size of a transaction when `max-item-size` is set: 64 MiB, plus space for keys and
+/// commands.
 ///
 /// A node's queues count an even larger batch as only this size. A batch of this size exceeds
 /// [`MAX_LARGE_IN_FLIGHT_BYTES`], so a port has only one such batch in flight at a time.

@@ -41,7 +41,7 @@ use model::operation::{
 };
 use serde_json::{Value, json};
 use state::command::{Action, Command, MAX_STAMP_BYTES, Payload, RequestId};
-use state::keystore::format0::ITEM_INDEX;
+use state::semantics::format0::ITEM_INDEX;
 
 /// Converts a deadline from an entry or a checkpoint to Unix seconds, where 0 means no expiry. Only
 /// embedding programs could set a deadline, because the servers of that release refused expiry

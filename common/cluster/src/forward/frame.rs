@@ -56,7 +56,7 @@ use model::request::poll::{KeysReply, PollKind, PollReply};
 use model::request::{AckFormat, DeferredCount, Request, WriteIds};
 use model::response::Refusal;
 use model::transaction::Reply;
-use model::version::OLDEST;
+use model::version::OLDEST_PEER;
 use protocol::memcached::parse_write_reply;
 use protocol::{ErrorCause, Relayed, Replies};
 
@@ -295,7 +295,7 @@ pub fn open_session(session: u64) -> Request {
 /// Encodes a [`ForwardFrame::Requests`] that opens `session`.
 pub fn encode_open_session(number: u64, session: u64, out: &mut impl BufMut) {
     encode_requests_header(number, &WriteIds::default(), out);
-    encode_requests(&[open_session(session)], OLDEST, out);
+    encode_requests(&[open_session(session)], OLDEST_PEER, out);
 }
 
 /// The replies to a forwarded batch, ready to be encoded for the forwarder.
@@ -559,7 +559,7 @@ mod tests {
             let encoded = frame(|out| {
                 encode_requests_header(7, &ids, out);
                 assert_eq!(out.len(), MAX_HEADER_BYTES);
-                encode_requests(&requests, OLDEST, out);
+                encode_requests(&requests, OLDEST_PEER, out);
             });
             match decode_forward(&encoded) {
                 Ok(ForwardFrame::Requests { number: 7, ids: decoded, requests: bytes }) => {

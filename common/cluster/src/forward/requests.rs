@@ -304,7 +304,7 @@ fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl 
         } else {
             out.put_slice(&[TRANSACTION, *form as u8, bits | u8::from(origin >= COLLECTIONS) << 7]);
         }
-        out.put_u32_le(SizeLimits::new(*max_value_bytes, version).string as u32);
+        out.put_u32_le(SizeLimits::new(*max_value_bytes).string as u32);
         if has_tag {
             out.put_u64_le(transaction.delivery_tag);
         }

@@ -9,8 +9,8 @@
 //! | tree | `F`, the field's 32-bit hash, the field | its value | by key |
 //!
 //! A *format* is a version of the data in logs and checkpoints, and an *item* is what the store
-//! holds under one key, here the entire hash. Format 3 supports only the packed form, up to the
-//! item size limit.
+//! holds under one key, here the entire hash. Format 3 stored only the packed form, up to the item
+//! size limit, so stored data may hold larger packed hashes than are written today.
 //!
 //! A hash is also converted to a tree when a field gets a [deadline](FieldDeadlines), which is an
 //! expiry time on the *replicated clock* that the servers share through the log. An expired field
@@ -38,8 +38,6 @@ const SHORT_BYTES: usize = 64;
 #[derive(Clone, Default, Debug)]
 pub struct Hash {
     entries: Collection,
-    /// Set by [`Hash::stay_packed`] to prevent the conversion of a large hash to a tree.
-    stays_packed: bool,
     /// Whether all fields and values are known to be short.
     is_short: bool,
     /// Fields whose deadlines are at or before this time have expired.
@@ -63,11 +61,6 @@ impl CollectionType for Hash {
 }
 
 impl Hash {
-    /// Keeps the hash packed at any size, for a cluster that still writes format 3.
-    pub fn stay_packed(&mut self) {
-        self.stays_packed = true;
-    }
-
     /// Decodes an entry of a hash's tree into a field and its value. Returns `None` for entries
     /// that are not fields.
     pub fn decode_field(entry: Entry<'_>) -> Option<(&[u8], &[u8])> {
@@ -96,10 +89,10 @@ impl Hash {
 
     /// Estimates the cost of the conversion to a tree that the next change may trigger, as the
     /// number of bytes that could be copied in the same time. It is nonzero only for a packed
-    /// hash with more than `MAX_PACKED_FIELDS` fields. Format 3 allows any number of them.
+    /// hash with more than `MAX_PACKED_FIELDS` fields. Format 3 stored such hashes.
     pub fn conversion_cost(&self) -> usize {
         let is_long = self.entries.is_packed() && self.entries.len() > MAX_PACKED_FIELDS;
-        if is_long && !self.stays_packed { 512 * self.entries.len() } else { 0 }
+        if is_long { 512 * self.entries.len() } else { 0 }
     }
 
     /// Returns the size of the hash in packed form. The result may be slightly too low.
@@ -227,7 +220,7 @@ impl Hash {
     /// Converts the hash to a tree if it already has too many fields, or if a new field or value of
     /// length `new_bytes` would make it too large.
     fn convert_to_tree_if_needed(&mut self, new_bytes: usize) {
-        if !self.entries.is_packed() || self.stays_packed {
+        if !self.entries.is_packed() {
             return;
         }
 

@@ -40,7 +40,6 @@ use model::operation::TopicKind;
 use model::request::Request;
 use model::response::Refusal;
 use model::transaction::{Reply, ReplyEncoding, Scope, Transaction, put_single};
-use model::version::NEWEST;
 use protocol::resp::encode::{QUEUED, all_commands, local_reply, put_command, refusal};
 use protocol::resp::parse::{Command, Limits, Parser, Step};
 use protocol::{Login, Parsed};
@@ -581,7 +580,7 @@ impl Dispatcher {
 
     /// Returns the maximum size of a transaction, in bytes.
     fn max_transaction_bytes(&self) -> usize {
-        SizeLimits::new(self.max_value_bytes.unwrap_or(0), NEWEST).transaction
+        SizeLimits::new(self.max_value_bytes.unwrap_or(0)).transaction
     }
 
     fn too_large_error(&self) -> Reply {

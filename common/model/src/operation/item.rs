@@ -10,6 +10,7 @@ use collections::{Collection, Tree};
 
 use super::database::{DATABASES, Db};
 use crate::limits::MAX_KEY_BYTES;
+use crate::version::FIRST_FORMAT;
 
 /// The item flags of a script that was stored only by `EVAL`. Such a script may be evicted.
 pub const CACHED_SCRIPT: u32 = 1;
@@ -220,7 +221,7 @@ impl Stamp {
 /// Creates a format 1 stamp, which consists only of a time.
 impl From<u64> for Stamp {
     fn from(clock_ms: u64) -> Self {
-        Stamp { clock_ms, offset_ms: 0, version: 1 }
+        Stamp { clock_ms, offset_ms: 0, version: FIRST_FORMAT }
     }
 }
 
@@ -238,7 +239,8 @@ impl From<u64> for Stamp {
 #[inline]
 pub fn deadline_ms(exptime: i64, stamp: impl Into<Stamp>) -> u64 {
     let Stamp { clock_ms, offset_ms, version } = stamp.into();
-    let is_exact = version >= 2;
+    // Entries of the first format round their deadlines up to a step.
+    let is_exact = version > FIRST_FORMAT;
     let exact = match exptime {
         0 => return 0,
         ..0 => return EXPIRY_STEP_MS,

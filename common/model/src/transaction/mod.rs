@@ -209,7 +209,7 @@ impl Transaction {
                 needs.add(spec, command, parts.shape);
                 has_one_key = spec.has_one_key() && parts.shape == ReplyShape::Single;
                 publishes |= spec.publishes();
-                needs_acls |= spec.changes_users();
+                needs_acls |= false;
                 may_block = spec.may_block(command)
                     && parts.shape == ReplyShape::Single
                     && form != ReplyEncoding::Packed;
@@ -231,7 +231,7 @@ impl Transaction {
         // A transaction within the limits of format 3 needs no further size check.
         needs.long_work = exceeds_format_3(commands, arg_count, body.len(), max_value_bytes);
         if needs.long_work {
-            let max_bytes = SizeLimits::new(max_value_bytes, origin).transaction;
+            let max_bytes = SizeLimits::new(max_value_bytes).transaction;
             if commands > MAX_COMMANDS || arg_count > MAX_TRANSACTION_ARGS || body.len() > max_bytes
             {
                 return Err(TransactionError::TooLarge(max_bytes));
@@ -292,7 +292,7 @@ impl Transaction {
             may_block,
             has_one_key: spec.has_one_key(),
             publishes: spec.publishes(),
-            needs_acls: spec.changes_users(),
+            needs_acls: false,
             is_logged_read: false,
             peeks: false,
             is_monitored: false,
@@ -643,8 +643,7 @@ fn exceeds_format_3(
 ) -> bool {
     commands > 10_000
         || arg_count > 100_000
-        || (bytes > 4 << 20
-            && bytes - (64 << 10) > SizeLimits::new(max_value_bytes, TRANSACTIONS).item)
+        || (bytes > 4 << 20 && bytes - (64 << 10) > SizeLimits::new(max_value_bytes).item)
 }
 
 // Tracked transactions. Their replies carry a `Footprint`, which lists the keys that they read or

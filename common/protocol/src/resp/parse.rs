@@ -18,7 +18,6 @@ use model::limits::{
     DEFAULT_MAX_VALUE_BYTES, MAX_LOGIN_BYTES, MAX_STRING_BYTES, MAX_TRANSACTION_ARGS, SizeLimits,
 };
 use model::transaction::Reply;
-use model::version::NEWEST;
 
 use super::detect::ARRAY;
 use super::inline;
@@ -270,7 +269,7 @@ impl Parser {
     /// Returns the refusal if `word` makes a long command exceed a limit.
     #[cold]
     fn refusal(&self, limits: Limits, word: Range<usize>, input: &[u8]) -> Option<Step> {
-        let sizes = SizeLimits::new(limits.max_value_bytes, NEWEST);
+        let sizes = SizeLimits::new(limits.max_value_bytes);
         if sizes.string == 0
             || word.end > sizes.transaction
             || self.remaining_args >= MAX_TRANSACTION_ARGS

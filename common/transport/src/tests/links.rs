@@ -262,7 +262,7 @@ async fn version_mismatch_error_names_both_versions() {
     let warnings = super::Warnings::default();
     let _guard = warnings.collect();
     let error = a.connect(address(&b)).await.unwrap_err();
-    assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
+    assert!(matches!(error, ConnectError::Incompatible { .. }), "{error:?}");
     let text = error.to_string();
     assert!(text.contains("version 4711") && text.contains("other versions 1 to "), "{text}");
     let said = warnings.take();

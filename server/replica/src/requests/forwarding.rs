@@ -29,7 +29,7 @@ use frontend::Wait;
 use model::limits::{MAX_BATCH_BYTES, MAX_FRAME_BYTES};
 use model::operation::{OpenSession, Operation};
 use model::response::Refusal;
-use model::version::{HIGH_DATABASES, OLDEST, TRANSACTIONS};
+use model::version::{HIGH_DATABASES, OLDEST_PEER, TRANSACTIONS};
 use protocol::Replies;
 use raft::{Index, NodeId, Term};
 use state::command::Action;
@@ -88,7 +88,7 @@ impl Forwarding {
             let mut requests = Replies::default();
             forward::encode_requests_shared(
                 &[forward::open_session(session)],
-                OLDEST,
+                OLDEST_PEER,
                 &mut requests,
             );
             let ids = WriteIds::default();

@@ -375,7 +375,9 @@ fn refusal(error: &ConnectError, key_file: &Path) -> Option<String> {
              cluster.key from a host of the cluster",
             key_file.display()
         )),
-        ConnectError::Refused { .. } => Some(format!("load balancer {error}")),
+        ConnectError::Refused { .. } | ConnectError::Incompatible { .. } => {
+            Some(format!("load balancer {error}"))
+        }
         _ => None,
     }
 }

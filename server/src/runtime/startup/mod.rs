@@ -15,7 +15,6 @@ use base::os::files::with_suffix;
 use cluster::control::MemberRecord;
 use cluster::ids::{ClusterId, ServerId};
 use model::settings::HISTORY_SIZE;
-use model::version::{KEY_HISTORY, UNWATCHED_FEEDS};
 use raft::{Membership, NodeId, RestoredState};
 use replica::control;
 use replica::control::membership::encode_raft_info;
@@ -268,8 +267,7 @@ pub(super) fn apply_limits(keystore: &mut Keystore, config: &ServerConfig) {
         .set_limits(KeystoreLimits { memory_bytes: config.memory_bytes, policy: config.eviction });
     keystore.set_history_policy(HistoryPolicy {
         has_explicit_size: config.options.contains_key(HISTORY_SIZE),
-        // Before `KEY_HISTORY`, only the hosts of `store redis-server` recorded the first watch.
-        records_watches_since: if config.direct.is_some() { UNWATCHED_FEEDS } else { KEY_HISTORY },
+        records_watches_since: state::semantics::records_watches_since(config.direct.is_some()),
     });
     keystore.set_default_history_limit(config.history_bytes);
 }

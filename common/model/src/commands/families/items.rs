@@ -14,8 +14,8 @@
 //!
 //! A string's value is its bytes, and a hash's value is its packed fields. **`item.get` returns the
 //! number of elements as an integer instead of the value** for a list, set, sorted set or stream,
-//! and for a hash that exceeds the item size or has expiring fields. Format 3 clients treat that as
-//! an error, so they cannot mistake part of an item for all of it. Use [`item.page`](super::pages)
+//! and for a hash that exceeds the item size or has expiring fields. A client therefore
+//! cannot mistake part of an item for all of it. Use [`item.page`](super::pages)
 //! to read the elements. For a string or a large hash of more than `MAX` bytes, `item.get`
 //! likewise returns the length.
 
@@ -29,20 +29,19 @@ use crate::commands::arguments::{count_at_least, is_keyword, number};
 use crate::commands::draft::{Backlog, CommandResult, Draft, Item, Reply};
 use crate::commands::errors::{NOT_AN_INTEGER, SYNTAX_ERROR, error_quoting};
 use crate::commands::spec::{
-    ALL_KEYS, ANY_KEY, AT_LEADER, BLIND, DENY_OOM, FORMAT_3, FULL_PERMISSIONS, INTERNAL, NO_KEY,
-    ONE_KEY, Spec, since,
+    ALL_KEYS, ANY_KEY, AT_LEADER, BLIND, DENY_OOM, FULL_PERMISSIONS, INTERNAL, NO_KEY, ONE_KEY,
+    Spec,
 };
 use crate::limits::MAX_REPLY_DEPTH;
 use crate::operation::ItemType;
-use crate::version::COLLECTIONS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::read("item.get", -2, ONE_KEY, get).with(INTERNAL | FORMAT_3),
-    Spec::write("item.put", 6, ONE_KEY, put).with(INTERNAL | DENY_OOM | FORMAT_3),
-    Spec::read("item.watch", -2, ALL_KEYS, watch).with(INTERNAL | FORMAT_3),
+    Spec::read("item.get", -2, ONE_KEY, get).with(INTERNAL),
+    Spec::write("item.put", 6, ONE_KEY, put).with(INTERNAL | DENY_OOM),
+    Spec::read("item.watch", -2, ALL_KEYS, watch).with(INTERNAL),
     Spec::read("item.longest", 1, NO_KEY, longest).with(DASHBOARD_FLAGS),
-    Spec::read("item.hottest", 1, NO_KEY, hottest).with(DASHBOARD_FLAGS | since(5)),
-    Spec::read("item.echo", 2, NO_KEY, echo).with(INTERNAL | BLIND | FORMAT_3),
+    Spec::read("item.hottest", 1, NO_KEY, hottest).with(DASHBOARD_FLAGS),
+    Spec::read("item.echo", 2, NO_KEY, echo).with(INTERNAL | BLIND),
 ];
 
 /// The flags of the dashboard's commands. They need full permissions because they reveal all users'
@@ -126,7 +125,7 @@ fn put(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 fn hash_of(draft: &mut Draft<'_>, packed: &Bytes) -> Result<Item, Reply> {
     check_hash(draft, packed)?;
     let item = Item::new(ItemType::Hash, packed.clone());
-    let Some(first) = Entries(packed).next().filter(|_| draft.version() >= COLLECTIONS) else {
+    let Some(first) = Entries(packed).next() else {
         return Ok(item);
     };
     let mut hash = Hash::of(item.into_collection());

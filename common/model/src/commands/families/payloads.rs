@@ -22,7 +22,6 @@ use crate::commands::families::keys::put_as_new;
 use crate::commands::spec::{DENY_OOM, ONE_KEY, Spec};
 use crate::operation::{DATABASES, Db, ItemType};
 use crate::settings::Class;
-use crate::version::RELIABLE_QUEUES;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("dump", 2, ONE_KEY, dump).acl(category::KEYSPACE),
@@ -315,7 +314,7 @@ impl ValueBuilder {
                 }
             }
             (ValueBuilder::Stream(stream), _) => {
-                return stream.add(element, draft.now_ms().cast_unsigned(), draft.version());
+                return stream.add(element, draft.now_ms().cast_unsigned());
             }
             _ => return false,
         }
@@ -346,20 +345,10 @@ struct PartialStream {
 }
 
 impl PartialStream {
-    /// Like [`ValueBuilder::add`]. Timestamps in the future are clamped to `now_ms`. `version` is
-    /// the format that the cluster writes.
-    fn add(&mut self, element: Element<'_>, now_ms: u64, version: u32) -> bool {
+    /// Like [`ValueBuilder::add`]. Timestamps in the future are clamped to `now_ms`.
+    fn add(&mut self, element: Element<'_>, now_ms: u64) -> bool {
         let stream = &mut self.stream;
         match (element, &mut self.group, &self.consumer) {
-            // Until the cluster is upgraded, it cannot store the state of Redis 8's commands.
-            (Element::Receipt(_) | Element::Idempotency(_), ..) if version < RELIABLE_QUEUES => {}
-            (Element::Released { id, deliveries, .. }, Some(group), _)
-                if version < RELIABLE_QUEUES =>
-            {
-                let unnamed = stream.touch_consumer(group, b"", 0);
-                stream.store_consumer(group, b"", &unnamed);
-                stream.store_pending(group, &unnamed.pending(id, 0, deliveries));
-            }
             (Element::Released { group: name, id, deliveries, order }, Some(group), _) => {
                 stream.index_deliveries(name, group);
                 stream.restore_released(group, id, deliveries, order);

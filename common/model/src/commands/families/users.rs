@@ -7,10 +7,10 @@ use crate::commands::acl::{Password, User, parse_file};
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, error_quoting};
 use crate::commands::spec::{
-    ADMIN, CommandFn, FULL_PERMISSIONS, INTERNAL, NO_KEY, NO_SCRIPT, Spec, Verb, WRAPS, since,
+    ADMIN, CommandFn, FULL_PERMISSIONS, INTERNAL, NO_KEY, NO_SCRIPT, Spec, Verb, WRAPS,
 };
 use crate::settings::{ACL_USER, DEFAULT_USER, DELETED_USER, USER};
-use crate::version::{ACLS, ALL_ACL_NAMES};
+use crate::version::ALL_ACL_NAMES;
 
 /// The internal command `settings.change COMMAND...`, which runs a command that may change the
 /// settings. On success, the reply consists of a settings version followed by the inner command's
@@ -21,10 +21,10 @@ pub const CHANGE_SETTINGS: &str = "settings.change";
 /// The internal command `acl.load TEXT`, which replaces the users with those of an ACL file.
 pub const LOAD_USERS: &str = "acl.load";
 
-const CHANGE_FLAGS: u64 = NO_SCRIPT | FULL_PERMISSIONS | since(ACLS);
+const CHANGE_FLAGS: u64 = NO_SCRIPT | FULL_PERMISSIONS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::family("acl", ACL).with(since(5)),
+    Spec::family("acl", ACL),
     Spec::write(CHANGE_SETTINGS, -2, NO_KEY, change_settings).with(CHANGE_FLAGS | INTERNAL | WRAPS),
     Spec::write(LOAD_USERS, 2, NO_KEY, load)
         .with(CHANGE_FLAGS | INTERNAL)

@@ -20,7 +20,6 @@ mod transaction;
 use bytes::{Buf, BytesMut};
 use model::limits::{MAX_GET_LINE_BYTES, MAX_LINE_BYTES, MAX_LOGIN_BYTES, SizeLimits};
 use model::request::{Request, WriteIds};
-use model::version::NEWEST;
 
 use self::block::{Header, Line};
 use self::line::parse_line;
@@ -69,7 +68,7 @@ impl Parser {
     pub fn new(max_value_bytes: usize) -> Self {
         Parser {
             // The protocol does not allow greater lengths.
-            sizes: SizeLimits::new(max_value_bytes.min(u32::MAX as usize), NEWEST),
+            sizes: SizeLimits::new(max_value_bytes.min(u32::MAX as usize)),
             awaits_login: false,
             state: ParserState::Line { scanned: 0 },
             fresh: true,
@@ -101,7 +100,7 @@ impl Parser {
     /// Marks the client as logged in and allows values of up to `max_value_bytes`.
     pub fn set_logged_in(&mut self, max_value_bytes: usize) {
         self.awaits_login = false;
-        self.sizes = SizeLimits::new(max_value_bytes.min(u32::MAX as usize), NEWEST);
+        self.sizes = SizeLimits::new(max_value_bytes.min(u32::MAX as usize));
     }
 
     /// Parses the next request and removes it from the front of `input`.

@@ -13,7 +13,7 @@ use cluster::control::{
 };
 use cluster::ids::{ClusterId, FolderId, ServerId};
 use frontend::{Batch, BatchOrigin, FinishedBatch};
-use model::version::OLDEST;
+use model::version::OLDEST_PEER;
 use protocol::Parsed;
 use protocol::memcached::Parser;
 use raft::{Config, Envelope, Fetch, Membership, Message, RestoredState};
@@ -183,7 +183,7 @@ impl Alone {
     }
 
     fn start_as(id: NodeId, found: StartupFiles) -> Alone {
-        Alone::speaking(OLDEST, id, found)
+        Alone::speaking(OLDEST_PEER, id, found)
     }
 
     fn speaking(newest: u32, id: NodeId, found: StartupFiles) -> Alone {

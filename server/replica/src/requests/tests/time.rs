@@ -111,17 +111,6 @@ fn a_reset_needs_clocks_that_agree_and_changes_nothing_without_need() {
 }
 
 #[test]
-fn format_2_is_written_once_all_support_it_and_never_reverts() {
-    let mut cluster = Cluster::led(3);
-    let mut written_after = |newest| {
-        cluster.driver(1).local.handle_link_up(raft::NodeId(3), newest);
-        cluster.play(1, &set("k", "1")).expect("STORED\r\n");
-        cluster.driver(1).local.keystore.stamp().version
-    };
-    assert_eq!([1, 2, 1].map(&mut written_after), [1, 2, 2]);
-}
-
-#[test]
 fn unix_times_follow_corrected_clocks_without_a_reset() {
     let mut cluster = Cluster::led(3);
     // In the second round, all clocks are set back by mistake and then corrected.

@@ -25,11 +25,11 @@ use model::limits::{DEFAULT_SCRIPT_TIME, MAX_SCRIPT_TIME, REPORT_INTERVAL};
 use model::operation::Stamp;
 use model::settings::SCRIPT_TIME;
 use model::transaction::{Budget, Reply, RunOutput, ServerInfo, Transaction};
-use model::version::{HIGH_DATABASES, TRANSACTIONS};
 use raft::{Index, Term};
 use script::Scripts;
 use state::command::{Action, HOUSEKEEPING_REPLY};
 use state::keystore::{Keystore, Lookahead, View};
+use state::semantics::Semantics;
 
 use super::job::Job;
 use super::job::prefetch::decode;
@@ -128,8 +128,7 @@ impl Executor {
         let view = view_of(local, Some(lookahead), stamp);
         // Use the full budget instead of one turn's budget. A single hash field with a huge name
         // would exceed the smaller budget, and could then never be removed.
-        let done =
-            transaction.run(&view, scripts, Budget::full(stamp.version, DEFAULT_SCRIPT_TIME));
+        let done = transaction.run(&view, scripts, Budget::full(DEFAULT_SCRIPT_TIME));
         local
             .propose_stamped(now, stamp, Action::Effects(done.effects(guard, HOUSEKEEPING_REPLY)))
             .then_some(done.reply)
@@ -151,7 +150,7 @@ impl Executor {
             // Stop at a write in an older format. The lookahead only predicts each entry's effects,
             // and a later entry's guard detects a wrong prediction. A guard cannot detect that a
             // write in an older format was skipped, so such a write must be applied first.
-            if command.is_some_and(|command| command.version < TRANSACTIONS) {
+            if command.is_some_and(|command| !Semantics::of(command.version).guards_cover_skips) {
                 break;
             }
             // Stop at the end of a series (a large write that spans several entries), because it is
@@ -197,7 +196,7 @@ impl Executor {
         let transaction = job.batch.requests[position]
             .transaction()
             .expect("only a transaction can become a task");
-        let whole = Budget::full(stamp.version, script_time(local));
+        let whole = Budget::full(script_time(local));
         Task {
             number: NEXT_TASK_NUMBER.fetch_add(1, Ordering::Relaxed),
             may_have_executed: job.attempt.may_have_executed(),
@@ -257,7 +256,6 @@ fn facts(local: &LocalState) -> ServerInfo {
         ("active_defrag_key_misses", unmoved),
         ("total_active_defrag_time", telemetry.defragmenting.total_ms),
     ];
-    let mut members = node.membership().members.keys();
     ServerInfo {
         server_name: process.info.name.clone(),
         cluster: process.cluster.to_string(),
@@ -281,8 +279,6 @@ fn facts(local: &LocalState) -> ServerInfo {
         totals: totals.chain(own_totals).collect(),
         baseline: telemetry.baseline.clone(),
         mean_deadlines_ms: keystore.mean_deadlines_ms().collect(),
-        has_server_without_high_databases: members
-            .any(|id| !local.versions.may_both_support(*id, HIGH_DATABASES)),
         is_log_failing: obstacles.refusal_for_commits().is_some(),
         is_checkpoint_failing: obstacles.trouble == Some(Trouble::NoCheckpoint),
         is_checkpointing: process.counters.is_checkpointing(),

@@ -40,7 +40,7 @@ pub(super) fn run(view: &View<'_>, line: &str) -> RunOutput {
     line.split("; ").for_each(|it| builder.then(&Vec::from_iter(it.split(' '))));
     let transaction =
         Transaction::new(builder.body(ReplyShape::Exec, 0), ReplyEncoding::Resp2, MAX_STRING_BYTES);
-    let budget = Budget::full(NOW.version, std::time::Duration::ZERO);
+    let budget = Budget::full(std::time::Duration::ZERO);
     let done = transaction.unwrap().run(view, &mut NoScripts, budget);
     assert!(!done.is_unfinished, "{:?}", done.reply);
     done

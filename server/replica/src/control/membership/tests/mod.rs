@@ -266,7 +266,7 @@ fn driver_below(
         counters: Default::default(),
         started_ms: 0,
         session_seed: 1,
-        newest: model::version::OLDEST,
+        newest: model::version::OLDEST_PEER,
     };
     let node = crate::requests::Node::new(NOW.mono_us, raft::Config::new(NodeId(1), 1), restored);
     let keystore = state::keystore::Keystore::new(state::keystore::KeystoreLimits::default());

@@ -30,7 +30,6 @@ use model::operation::{
 use model::request::poll::{EventsPoll, TooOld};
 use model::settings::{ClusterSettings, MAX_ITEM_SIZE};
 use model::transaction::HistorySummary;
-use model::version::COLLECTIONS;
 
 use crate::keystore::items::{Garbage, Position, Table};
 use retention::Retention;
@@ -292,7 +291,7 @@ impl History {
             let new = History { offset, local_limit_bytes, retention, ..History::after(oldest) };
             std::mem::replace(self, new).discard(garbage);
         }
-        self.defers_hashes = position.version >= COLLECTIONS;
+        self.defers_hashes = position.semantics().defers_hash_events;
         self.max_value_bytes = settings.get(MAX_ITEM_SIZE).unwrap_or(DEFAULT_MAX_VALUE_BYTES);
         self.configure_retention(settings, position.version, garbage);
         garbage.add_removed_nodes(
