@@ -282,7 +282,7 @@ fn put_transaction_head(transaction: &Transaction, out: &mut impl BufMut) {
         let form = form | if scope.rules.is_some() { HAS_RULES } else { 0 };
         let form = form | if transaction.is_monitored { MONITORED } else { 0 };
         out.put_slice(&[TRANSACTION, transaction.origin() as u8, form, bits]);
-        out.put_u32_le(SizeLimits::new(*max_value_bytes, NEWEST).string as u32);
+        out.put_u32_le(SizeLimits::new(*max_value_bytes).string as u32);
         if has_tag {
             out.put_u64_le(transaction.delivery_tag);
         }

@@ -225,7 +225,7 @@ impl Transaction {
         // Only a transaction that needs long work can exceed the size limits.
         needs.long_work = needs_long_work(commands, arg_count, body.len(), max_value_bytes);
         if needs.long_work {
-            let max_bytes = SizeLimits::new(max_value_bytes, NEWEST).transaction;
+            let max_bytes = SizeLimits::new(max_value_bytes).transaction;
             if commands > MAX_COMMANDS || arg_count > MAX_TRANSACTION_ARGS || body.len() > max_bytes
             {
                 return Err(TransactionError::TooLarge(max_bytes));
@@ -619,7 +619,7 @@ fn needs_long_work(
 ) -> bool {
     commands > 10_000
         || arg_count > 100_000
-        || (bytes > 4 << 20 && bytes - (64 << 10) > SizeLimits::new(max_value_bytes, NEWEST).item)
+        || (bytes > 4 << 20 && bytes - (64 << 10) > SizeLimits::new(max_value_bytes).item)
 }
 
 // Tracked transactions. Their replies carry a `Footprint`, which lists the keys that they read or

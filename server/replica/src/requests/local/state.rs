@@ -39,6 +39,9 @@ pub struct LocalState {
     pub(in crate::requests) integrity: Integrity,
     pub(in crate::requests) clock: Clock,
     pub(crate) versions: Versions,
+    /// Whether this server exits at the end of the turn, because a member runs an old release. It
+    /// must not raise the log's format until then.
+    pub(super) has_outdated_member: bool,
     pub(crate) obstacles: Obstacles,
     pub(crate) progress: Progress,
     pub(crate) telemetry: Telemetry,
@@ -54,6 +57,13 @@ pub(crate) struct WriteLock {
     /// no item may still be proposed. Once it has finished, it proposes its own entries, and no
     /// other entry may come between them.
     pub(crate) is_running: bool,
+}
+
+/// Returns the stamp of the newest entry in `node`'s log, or that of `keystore` if it has none.
+#[inline]
+pub(super) fn newest_stamp(node: &Node, keystore: &Keystore) -> Stamp {
+    let newest = node.newest_command().and_then(|it| Command::decode_stamp(&it.0).ok());
+    newest.unwrap_or_else(|| keystore.stamp())
 }
 
 impl LocalState {
@@ -72,6 +82,7 @@ impl LocalState {
             integrity: Integrity::default(),
             clock: Clock::default(),
             versions: Versions::new(process.newest),
+            has_outdated_member: false,
             obstacles: Obstacles::default(),
             progress: Progress::default(),
             process,
@@ -111,8 +122,7 @@ impl LocalState {
     /// Returns the stamp of the newest entry in this server's log, whether or not it is applied.
     #[inline]
     pub(crate) fn newest_stamp(&self) -> Stamp {
-        let newest = self.node.newest_command().and_then(|it| Command::decode_stamp(&it.0).ok());
-        newest.unwrap_or_else(|| self.keystore.stamp())
+        newest_stamp(&self.node, &self.keystore)
     }
 
     /// Returns the clock, along with the state that it depends on.
@@ -144,13 +154,18 @@ impl LocalState {
     /// Proposes an internal command, and returns whether the Raft core accepted it. A refused
     /// command needs no retry, because a later command of the same kind has the same effect.
     pub(crate) fn propose_internal(&mut self, now: Now, action: Action<'_>) -> bool {
-        let stamp = self.stamp(now).unwrap_or_else(|| self.newest_stamp());
+        let stamp = self
+            .stamp(now)
+            .unwrap_or_else(|| Stamp { version: self.version(), ..self.newest_stamp() });
         self.propose_stamped(now, stamp, action)
     }
 
     /// Like [`LocalState::propose_internal`], but uses `stamp`, or the stamp of the [`WriteLock`]
     /// if one is held.
     pub(crate) fn propose_stamped(&mut self, now: Now, stamp: Stamp, action: Action<'_>) -> bool {
+        if self.has_outdated_member {
+            return false;
+        }
         let changes_no_item = matches!(
             action,
             Action::Check { .. } | Action::Verdict { .. } | Action::Configure { .. }
@@ -176,7 +191,7 @@ impl LocalState {
         self.progress.note(now, &self.node);
     }
 
-    /// Returns the newest version that all members support. See `cluster.rs`.
+    /// Returns the version in which a leader writes new entries. See `cluster.rs`.
     pub fn version(&self) -> u32 {
         self.versions.write_version(&self.node, self.newest_stamp())
     }
