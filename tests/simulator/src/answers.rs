@@ -67,7 +67,6 @@ pub(crate) fn is_refusal(line: &[u8], why: Refusal) -> bool {
     let text = memcached::line_of(why).trim_start_matches("SERVER_ERROR").as_bytes();
     let code: &[u8] = match why {
         Refusal::OutcomeUnknown | Refusal::SessionOver => b"-UNKNOWN",
-        Refusal::NotUpgraded => b"-STORELIMIT",
         _ => b"-TRYAGAIN",
     };
     line.strip_suffix(text).is_some_and(|first| first == b"SERVER_ERROR" || first == code)
@@ -86,7 +85,6 @@ pub(crate) fn failed(line: &[u8]) -> Option<Outcome> {
         || is(Refusal::DataDiffer)
         || is(Refusal::ShuttingDown)
         || is(Refusal::SessionUnknown)
-        || is(Refusal::NotUpgraded)
     {
         Some(Outcome::NotExecuted)
     } else if line == memcached::NON_NUMERIC.as_bytes() {

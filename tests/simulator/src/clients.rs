@@ -66,11 +66,10 @@ impl Clients {
         let bytes = plan.history_bytes();
         let may_rot = plan.faults.has(Fault::MemoryRot);
         let awaits_watch = !plan.has_explicit_history();
-        let begins_without_values = awaits_watch && !plan.faults.has(Fault::Upgrade);
         let watched = Record {
             limits: (bytes, bytes),
             awaits_watch,
-            begins_without_values,
+            begins_without_values: awaits_watch,
             may_rot,
             ..Record::default()
         };
@@ -236,6 +235,12 @@ impl Clients {
         actions
     }
 
+    /// Records a request that was sent before the run, so that no answer is awaited.
+    pub(crate) fn record_earlier(&mut self, when: When, action: Action) {
+        let (batch, _) = self.send(0, when, vec![(action, false)]);
+        self.out.remove(&batch);
+    }
+
     /// Creates a batch with the given actions.
     pub(crate) fn send(
         &mut self,
@@ -386,6 +391,11 @@ impl Client {
             }
         }
     }
+}
+
+/// Invents the action of a client that has not read anything.
+pub(crate) fn invent_action(rng: &mut Rng, plan: &WorkPlan, number: OpId) -> Action {
+    Client { rng: Rng::new(rng.next(), 0), token: None }.invent(plan, number).0
 }
 
 fn invent_counting(rng: &mut Rng, number: OpId) -> Write {

@@ -7,7 +7,6 @@
 use model::operation::{ItemView, StoreVerb};
 use model::request::Request;
 use model::response::Refusal;
-use model::version::TRANSACTIONS;
 use protocol::memcached;
 use state::keystore::{Keystore, item_bytes};
 
@@ -101,6 +100,8 @@ impl World {
             self.judge_slowness(slow);
         }
         self.read_logs();
+        self.finish_upgrade();
+        self.upgrade_overlooked();
         self.healed = true;
         self.network.heal();
         self.out.paths.heal();
@@ -292,6 +293,9 @@ impl World {
         if self.leader().is_none() {
             return Some("nobody leads");
         }
+        if !self.writes_newest_format() {
+            return Some("the leader does not write the newest format");
+        }
         if !self.watchers.are_done() {
             return Some("a watcher has not caught up");
         }
@@ -362,10 +366,8 @@ impl World {
     fn ask_for_all(&mut self, client: usize, name: &str) -> (u64, Vec<Request>) {
         let when = self.when();
         let leader = self.leader().and_then(|leader| self.hosts[leader].driver());
-        let is_upgraded = leader.is_some_and(|driver| driver.local.version() >= TRANSACTIONS);
         let is_full = leader.is_some_and(|driver| self.is_full_of_locks(driver.keystore()));
         if let Some(workload) = &self.clients.transactions
-            && is_upgraded
             && !is_full
             && client.is_multiple_of(2)
         {
@@ -420,6 +422,7 @@ impl World {
 
     fn verdict(&self) -> Result<Counts, Violation> {
         let history = &self.clients.history;
+        self.old_log.check_replies(history)?;
         let log = &self.out.watch.log;
         let memory_bytes = self.plan.work.memory_bytes;
         let (model, counts) =
@@ -440,7 +443,7 @@ impl World {
     }
 
     /// Compares the keystore of a replica with the result of the log.
-    fn compare(&self, host: usize, model: &Model) -> Result<(), Violation> {
+    pub(crate) fn compare(&self, host: usize, model: &Model) -> Result<(), Violation> {
         const RULE: &str = "replicas hold the same";
         let Some(driver) = self.hosts[host].driver() else { return Ok(()) };
         let keystore = driver.keystore();

@@ -173,6 +173,10 @@ pub(crate) enum Event {
     Handoff(usize, Box<Handoff>),
     /// The host of this removed server starts over.
     StartOver(NodeId),
+    /// The operator takes the next step of a rolling upgrade.
+    Upgrade,
+    /// A server may find the one that still runs an old release, or that one is upgraded.
+    Overlooked,
     Heal,
     Ending,
 }

@@ -92,7 +92,7 @@ pub enum Fault {
     /// checkpoints nor read old entries or checkpoints for others, and must not mistake that for
     /// damage.
     NoFiles,
-    /// A server is restarted with another release.
+    /// The cluster is upgraded from the previous release, and servers go back while they may.
     Upgrade,
     /// A follower crashes, and again soon after it has returned.
     CrashAgain,
@@ -112,10 +112,12 @@ pub enum Fault {
     RegionCut,
     /// An operator moves the voters to the other region, and may give up halfway. Leaders are cut off amid its steps.
     Switchover,
+    /// The servers start from the log of an old release, whose end may be uncommitted.
+    OldLog,
 }
 
 /// Every kind, in order of declaration.
-pub const ALL_FAULTS: [Fault; 46] = [
+pub const ALL_FAULTS: [Fault; 47] = [
     Fault::Loss,
     Fault::Delay,
     Fault::Reorder,
@@ -162,13 +164,14 @@ pub const ALL_FAULTS: [Fault; 46] = [
     Fault::LoneLeader,
     Fault::RegionCut,
     Fault::Switchover,
+    Fault::OldLog,
 ];
 
 impl Fault {
     /// Whether it happens at certain moments. The others last for the whole run.
     pub fn is_event(self) -> bool {
-        use Fault::{DeadAfter, Delay, Duplicate, LateMinority, Loss, Reorder};
-        !matches!(self, Loss | Delay | Reorder | Duplicate | DeadAfter | LateMinority)
+        use Fault::{DeadAfter, Delay, Duplicate, LateMinority, Loss, OldLog, Reorder};
+        !matches!(self, Loss | Delay | Reorder | Duplicate | DeadAfter | LateMinority | OldLog)
     }
 
     /// Whether it changes the membership.
@@ -233,6 +236,7 @@ impl Fault {
             Fault::Switchover => "switchover",
             Fault::LoneLeader => "lone-leader",
             Fault::DeposedLeader => "deposed-leader",
+            Fault::OldLog => "old-log",
         }
     }
 }

@@ -278,11 +278,6 @@ impl Host {
         self.process.as_ref().map(Process::driver)
     }
 
-    /// Returns the newest version that the running process supports, or else the next one.
-    pub(crate) fn running_version(&self) -> u32 {
-        self.driver().map_or(self.newest, |driver| driver.process().newest)
-    }
-
     /// Whether the process runs and does not stand still.
     pub(crate) fn is_awake(&self) -> bool {
         !self.paused && self.process.as_ref().is_some_and(|process| !process.inline)

@@ -36,7 +36,8 @@
 //! | `connection` | the socket, client and service around one real connection, separately from the cluster |
 //! | `shards` | the servers, load balancers, links and operators of a sharded deployment, separately from the main cluster |
 //! | `operator` | operators who remove servers and transfer leadership |
-//! | `versions` | servers that restart with an older or newer release |
+//! | `versions` | a rolling upgrade from the previous release, and its rollback |
+//! | `old_log` | the files that the servers of an old release have left |
 //! | `admin` | how new servers respond to load balancers; which changes and faults are allowed |
 //! | `nemesis` | the faults listed in [`Fault`] |
 //! | `restarts`, `greed` | servers that restart soon after a crash; greedy clients |
@@ -56,6 +57,8 @@
 //! - No repair lowers fault tolerance (see `repairs`).
 //! - Logs and data directories stay bounded (see `bounds`).
 //! - Digests and checkpoints are wrong only after a bit flip (see `integrity`).
+//! - Every member can read what the leader writes (see `versions`). An old log is replayed under its
+//!   own rules, and no request is served under them (see `old_log`).
 //! - The cluster settings are the same on every node (see `settings`).
 //! - No load balancer returns data that was read by a deposed leader (see `mandates`).
 //! - The sentinels agree on one master and keep it while it is healthy (see `master`).
@@ -112,7 +115,9 @@
 //! | 8 | a separate simulation of moving slots between shards, which runs before the main cluster |
 //! | 8 | a separate simulation of operators who reshape and repair a sharded deployment, which runs before the main cluster |
 //! | 10 | many concurrent transactions and a small session table, so the leader executes most transactions on top of entries that it has not applied |
+//! | 12 | a rolling upgrade from the previous release |
 //! | 13 | followers that crash repeatedly, leaders that fail gradually, or damaged logs after a power failure |
+//! | 16 | servers that start from the log of an old release |
 //! | 16 | standbys in another region |
 //! | 20 | clients that rarely pause, which is the only case in which a leader batches its appends to some followers |
 //! | 40 | a server that is absent until it needs a snapshot |
@@ -158,6 +163,7 @@ mod nameless;
 mod names;
 mod nemesis;
 mod network;
+mod old_log;
 mod one_process;
 mod operator;
 mod oracle;

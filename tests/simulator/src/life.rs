@@ -31,7 +31,8 @@ const RETRY: Micros = 300_000;
 impl World {
     /// Starts the server on a host, if its folder belongs to a cluster.
     pub(crate) fn start(&mut self, host: usize) {
-        if self.hosts[host].process.is_some() || self.ending.away.contains(&host) {
+        let stays_down = self.ending.away.contains(&host) || self.old_log.is_overlooked(host);
+        if self.hosts[host].process.is_some() || stays_down {
             return;
         }
         let Some(id) = self.hosts[host].disk.id else { return };

@@ -90,13 +90,9 @@ impl Port {
 }
 
 impl World {
-    fn has_password(&self) -> bool {
-        self.plan.has_one_process() && !self.upgrades()
-    }
-
     /// Opens the port of a node that starts.
     pub(crate) fn open_port(&mut self, node: Node) {
-        if !self.has_password() {
+        if !self.plan.has_one_process() {
             return;
         }
         let access =
@@ -135,7 +131,7 @@ impl World {
 
     /// Lets a client turn the password off, if none has yet.
     pub(crate) fn turn_password_off(&mut self) {
-        let is_due = self.has_password()
+        let is_due = self.plan.has_one_process()
             && !self.logins.is_off_proposed
             && Rng::new(self.plan.seed, self.now).chance(500);
         let Some(leader) = self.leader().filter(|_| is_due) else { return };

@@ -58,12 +58,8 @@ impl World {
     /// Whether all load balancers name one master, and miss none of them.
     pub(crate) fn sentinels_agree(&self) -> bool {
         let mut balancers = self.lbs.iter().filter_map(|lb| lb.balancer.as_ref());
-        let has_list = |host: usize| {
-            self.hosts[host].driver().is_some_and(|driver| driver.report(0).lb_list.is_some())
-        };
-        // With a leader of an earlier release, each names itself.
         self.lbs.is_empty()
-            || !self.leader().is_some_and(has_list)
+            || self.leader().is_none()
             || self.agreed_master().is_some()
                 && balancers.all(|balancer| {
                     let listed = &balancer.lb_list().balancers;

@@ -56,7 +56,7 @@ impl World {
         let leader = self.leader();
         match fault {
             Fault::Loss | Fault::Delay | Fault::Reorder | Fault::Duplicate => {}
-            Fault::DeadAfter | Fault::LateMinority => {}
+            Fault::DeadAfter | Fault::LateMinority | Fault::OldLog => {}
             Fault::Partition | Fault::OneWay | Fault::Bridge => {
                 let cut = self.draw_cut(fault, rng);
                 self.cut(cut, length);

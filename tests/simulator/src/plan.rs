@@ -235,6 +235,7 @@ impl Plan {
             .with_standbys()
             .with_transactions()
             .with_jobs()
+            .with_old_log()
     }
 
     /// Makes this a long run of `length`, in which servers join, leave, die and return.
@@ -364,6 +365,7 @@ fn draw_faults(rng: &mut Rng) -> FaultSet {
         Fault::LoneLeader,
         Fault::RegionCut,
         Fault::Switchover,
+        Fault::OldLog,
     ];
     let drawn = ALL_FAULTS.into_iter().filter(|fault| !later.contains(fault));
     let set = drawn

@@ -39,6 +39,8 @@ pub(crate) struct Process {
     pub(crate) wrote_at: std::collections::VecDeque<Micros>,
     /// Whether a bit has flipped in its memory.
     pub(crate) rotten: bool,
+    /// Whether it has found a member of an old release while its own log was old.
+    pub(crate) must_refuse: bool,
     /// The time of the next timer, and the earliest queued event for it.
     pub(crate) timer_at: Micros,
     pub(crate) queued_at: Micros,
@@ -264,6 +266,7 @@ impl Process {
             inline: false,
             wrote_at: Default::default(),
             rotten: false,
+            must_refuse: false,
             bounds: Bounds::default(),
             timer_at: 0,
             queued_at: Micros::MAX,

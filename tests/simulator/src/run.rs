@@ -90,6 +90,10 @@ pub struct Report {
     pub jobs: JobCounts,
     /// The switchovers that were completed.
     pub switchovers: u32,
+    /// The servers that went back to the previous release.
+    pub rollbacks: u32,
+    /// The number of times that a server's state was checked in the middle of an old log.
+    pub checked_replays: u32,
     /// Equal for identical runs.
     pub fingerprint: u64,
     /// The timeline, if it was recorded.
@@ -146,6 +150,8 @@ pub fn run(options: Options) -> Report {
         watches: world.watchers.counts,
         jobs: world.clients.history.jobs.counts,
         switchovers: world.regions.switchovers,
+        rollbacks: world.versions.rollbacks,
+        checked_replays: world.old_log.checked_replays,
         fingerprint: world.fingerprint,
         trace,
     }

@@ -5,9 +5,6 @@
 //! day and is occasionally corrected. In the other half, any clock may jump, and an operator resets
 //! the time. The rules for reads near expiry deadlines are in `oracle/witness`.
 
-use model::limits::SESSION_TTL;
-use model::version::COLLECTIONS;
-
 use crate::clock::true_ms;
 use crate::faults::Fault;
 use crate::rng::Rng;
@@ -26,8 +23,6 @@ pub(crate) struct Times {
     is_excused: bool,
     /// The latest time by which any server has let reads miss without an entry.
     pub(crate) hidden_ms: u64,
-    /// The cluster's time has jumped ahead in a format before 4, in which that ends sessions.
-    pub(crate) has_ended_sessions: bool,
 }
 
 impl World {
@@ -59,14 +54,11 @@ impl World {
     pub(crate) fn check_time(&mut self, host: usize) {
         let Some(driver) = self.hosts[host].driver() else { return };
         self.times.hidden_ms = self.times.hidden_ms.max(driver.hidden_ms());
-        let ahead_ms = driver.keystore().clock_ms().saturating_sub(true_ms(self.now));
-        self.times.has_ended_sessions |=
-            driver.local.version() < COLLECTIONS && ahead_ms > SESSION_TTL.as_millis() as u64;
-        // An older program and a single voter have nobody to compare with.
+        // A single voter has nobody to compare with.
         let is_alone =
             driver.node().is_leader() && driver.node().membership().voters().count() == 1;
         let has_jumps = self.allowed_ever.and(self.plan.faults).has(Fault::WallJump);
-        self.times.is_excused |= has_jumps && (is_alone || self.upgrades());
+        self.times.is_excused |= has_jumps && is_alone;
         let time_ms = driver.keystore().clock_ms().max(driver.hidden_ms());
         if !self.times.is_excused && time_ms > true_ms(self.now) + ROUNDING_MS {
             let what = format!("h{host} is {} ms ahead", time_ms - true_ms(self.now));

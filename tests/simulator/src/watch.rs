@@ -144,7 +144,8 @@ impl Watch {
         }
     }
 
-    fn committed(&mut self, id: NodeId, entry: &raft::Entry<Payload>) {
+    /// Notes that server `id` applies `entry`.
+    pub(crate) fn committed(&mut self, id: NodeId, entry: &raft::Entry<Payload>) {
         let moment = self.moment();
         let at = (entry.index - 1) as usize;
         if at > self.log.len() {

@@ -28,6 +28,7 @@ use crate::logins::Logins;
 use crate::mandates::Mandates;
 use crate::master::SeenMaster;
 use crate::network::{Lane, Network};
+use crate::old_log::OldLog;
 use crate::operator::Operators;
 use crate::oracle::{Counts, Violation};
 use crate::paths::Paths;
@@ -43,6 +44,7 @@ use crate::steady::Steady;
 use crate::time::Times;
 use crate::trace::Trace;
 use crate::transactions::Workload;
+use crate::versions::Versions;
 use crate::watch::Watch;
 use crate::watchers::Watchers;
 
@@ -89,6 +91,8 @@ pub(crate) struct World {
     pub(crate) pause_on_send: Option<(usize, Micros)>,
     pub(crate) absence: Option<Absence>,
     pub(crate) regions: Regions,
+    pub(crate) versions: Versions,
+    pub(crate) old_log: OldLog,
     pub(crate) healed: bool,
     /// Number of finished rounds.
     pub(crate) round: u32,
@@ -105,12 +109,9 @@ impl World {
     pub(crate) fn new(plan: Plan, allowed: FaultSet, bug: Option<Bug>, trace: bool) -> Self {
         let mut origins = Rng::new(plan.seed, 3);
         let disk = || Disk::empty(bug == Some(Bug::VoteNotSynced));
-        let mut hosts: Vec<Host> = (0..plan.hosts)
+        let hosts: Vec<Host> = (0..plan.hosts)
             .map(|host| Host::new(host, origins.below(1 << 40), disk(), plan.lbs))
             .collect();
-        if allowed.and(plan.faults).has(Fault::Upgrade) {
-            hosts.iter_mut().for_each(|host| host.newest = plan.older_version());
-        }
         let ids = |host: usize| NodeId(host as u64 + 1);
         let allowed_ever = allowed;
         let allowed = allowed.and(plan.faults);
@@ -170,8 +171,10 @@ impl World {
             disk_rng: Rng::new(plan.seed, 4),
             fault_number: 0,
             pause_on_send: None,
+            old_log: OldLog::default(),
             absence: None,
             regions: Regions::default(),
+            versions: Versions::new(plan.seed),
             healed: false,
             round: 0,
             allowed_ever,
@@ -180,6 +183,8 @@ impl World {
             counts: Counts::default(),
             plan,
         };
+        world.write_old_log(&first);
+        world.begin_upgrade();
         world.open_regions();
         world.open(&first);
         world
@@ -211,13 +216,13 @@ impl World {
             self.start_lb(lb, 0);
         }
         self.wake_clients();
-        self.queue.push(self.plan.fault_gap, Event::Fault);
+        self.queue.push(self.now + self.plan.fault_gap, Event::Fault);
         if let Some(slow) = self.plan.slow {
             self.queue.push(World::slowness_begins(slow), Event::Slow(slow));
         }
         self.queue.push(self.plan.faults_end, Event::Heal);
         if !self.lbs.is_empty() {
-            self.queue.push(0, Event::Control);
+            self.queue.push(self.now, Event::Control);
         }
     }
 
@@ -344,6 +349,8 @@ impl World {
             Event::ToHost(link) => self.reaches_host(link),
             Event::Routing(way) => self.on_the_way(way),
             Event::StartOver(id) => self.start_over(id),
+            Event::Upgrade if !self.healed => self.continue_upgrade(),
+            Event::Overlooked => self.mind_overlooked(),
             Event::Heal => self.heal(),
             Event::Ending => self.look_at_the_end(),
             _ => {}
@@ -424,6 +431,8 @@ impl World {
         self.check_bounds(host);
         self.check_history(host);
         self.check_digest(host);
+        self.check_replay(host);
+        self.check_refusal(host);
         self.check_work(host);
         self.check_series(host);
         self.check_standbys(host);

@@ -75,8 +75,6 @@ pub(super) struct Client {
     pub(super) awaited: usize,
     /// When it has sent its last request.
     asked_at: Micros,
-    /// Whether a leader had yet to meet all members then.
-    asked_early: bool,
     /// The phase in which it has sent that.
     phase: Phase,
     /// Whether it has got something of the last request of a producer.
@@ -99,7 +97,6 @@ impl Client {
             has_greeted: false,
             awaited: 0,
             asked_at: 0,
-            asked_early: false,
             phase: Phase::Working,
             is_done: false,
             was_refused: false,
@@ -178,7 +175,6 @@ impl World {
 
     /// Lets a client send its next request. Returns whether it has one.
     pub(super) fn send_next(&mut self, number: usize) -> bool {
-        let is_early = self.awaits_first_meeting();
         let phase = self.jobs.finish.phase;
         let mut context =
             Context { when: self.when(), phase, record: &mut self.clients.history.jobs };
@@ -190,7 +186,6 @@ impl World {
         {
             self.out.watch.trace.note(|| format!("j{number} to {node}: {sending:?}"));
             let has_commands = matches!(sending, Sending::Commands(_));
-            client.asked_early = is_early;
             port.send(number, sending, client.form);
             if matches!(client.role, Role::Cacher(_)) && client.rng.chance(300) {
                 port.delay_reply(number, self.now + client.rng.below(300 * MS));
@@ -357,10 +352,8 @@ impl World {
         };
         // Sessions end when the cluster's time jumps by more than their lifetime.
         let has_lost_session = self.plan.faults.has(Fault::WallJump)
-            && match client.node {
-                Some(Node::Lb(lb)) => self.steady.pauses.session_ended_at[lb] >= client.asked_at,
-                _ => self.times.has_ended_sessions,
-            };
+            && matches!(client.node, Some(Node::Lb(lb))
+                if self.steady.pauses.session_ended_at[lb] >= client.asked_at);
         !listens
             || has_lost_session
             || client.node.is_some_and(|node| self.has_lost_lone_server(node, client.asked_at))
@@ -380,11 +373,9 @@ impl World {
         let is_excused = if is_refusal(error, Refusal::OutcomeUnknown) {
             let sessions_end = self.plan.sessions.spare.is_some();
             sessions_end || client.node.is_some_and(|node| !self.takes_clients(node))
-        } else if text.starts_with("-LOADING") || text.starts_with("-MISCONF") {
-            self.is_overdue(number)
         } else {
-            (self.upgrades() || client.asked_early || self.awaits_first_meeting())
-                && text.contains("upgrade")
+            (text.starts_with("-LOADING") || text.starts_with("-MISCONF"))
+                && self.is_overdue(number)
         };
         if is_excused { Ok(()) } else { Err(Violation::new(rule, format!("j{number}: {text}"))) }
     }

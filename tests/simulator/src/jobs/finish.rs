@@ -6,7 +6,6 @@
 use model::collections::types::{CollectionType, Hash};
 use model::commands::{UNACKED, UnackedPop};
 use model::operation::CHANNELS_DB;
-use model::version::COLLECTIONS;
 use raft::Term;
 
 use super::client::Role;
@@ -92,7 +91,6 @@ impl World {
             return;
         };
         let term = leader.node().term();
-        let stays_old = self.members().any(|host| self.hosts[host].running_version() < COLLECTIONS);
         let is_filled = |queue: &&Queue| {
             !queue.is_stream() && leader.keystore().get_in(DB, &key_name(queue.key())).is_some()
         };
@@ -106,7 +104,6 @@ impl World {
             self.jobs.clients.iter_mut().for_each(|client| client.is_done = false);
         }
         match (finish.phase, filled, late) {
-            _ if stays_old => self.end_jobs(),
             (Phase::Draining, None, None) => finish.enter(Phase::Counting, self.now),
             (Phase::Waking, _, None) => self.end_jobs(),
             _ if self.now < finish.moved_at.max(self.ending.slow_until) + MOVES_WITHIN => {}
@@ -181,15 +178,13 @@ impl World {
         let pops = Vec::from_iter(UnackedPop::all(&unacked));
         let is_forgotten =
             |pop: &&UnackedPop<'_>| self.jobs.ports.values().any(|it| it.is_done_with(pop.tag));
-        let has_old_nodes = self.upgrades();
-        if let Some(pop) = pops.iter().find(is_forgotten).filter(|_| !has_old_nodes) {
+        if let Some(pop) = pops.iter().find(is_forgotten) {
             self.fail("only the loss of its node leaves a pop in doubt", format!("{pop:?}"));
         }
         let record = &mut self.clients.history.jobs;
         let numbers = |pop: &UnackedPop<'_>| pop.parts().filter_map(number_in_value).collect();
         record.in_doubt = Some(pops.iter().map(numbers).collect());
         record.counts.in_doubt = pops.len() as u64;
-        record.has_old_nodes = has_old_nodes;
     }
 
     /// All clients leave.

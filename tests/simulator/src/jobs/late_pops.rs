@@ -19,7 +19,6 @@ impl World {
     pub(super) fn delay_pop(&mut self, batch: &Batch, rng: &mut Rng) -> bool {
         let is_late = !self.healed
             && self.allowed.and(self.plan.faults).has(Fault::Delay)
-            && !self.upgrades()
             && rng.chance(20)
             && can_be_undone(batch);
         if is_late {

@@ -22,10 +22,9 @@
 //! - No irreversible pop starts after its connection has closed.
 //! - At the end, `PUBLISH` counts exactly the connected subscribers.
 //!
-//! A blocked client may receive a refusal during an upgrade, and an unknown outcome if its node
-//! stops or sessions end early. Its connection may also close in those cases, or when the maximum
-//! pause has elapsed. Once its timeout and the duration of a failover have passed, it may also
-//! receive `LOADING` or `MISCONF`.
+//! A blocked client may receive an unknown outcome if its node stops or sessions end early. Its
+//! connection may also close in those cases, or when the maximum pause has elapsed. Once its
+//! timeout and the duration of a failover have passed, it may also receive `LOADING` or `MISCONF`.
 
 mod cacher;
 mod client;

@@ -65,8 +65,6 @@ pub(crate) struct Record {
     pub(crate) broken: Vec<Broken>,
     /// The elements of each pop that the cluster keeps at the end. `None` if no replica has them all.
     pub(crate) in_doubt: Option<Vec<Vec<Number>>>,
-    /// Whether a node of an earlier release may have dropped a delivery tag.
-    pub(crate) has_old_nodes: bool,
     pub(crate) subscriptions: Vec<Subscription>,
     pub(crate) counts: JobCounts,
 }

@@ -4,7 +4,8 @@
 //!   They are present if the request was acknowledged, and absent if it was refused or aborted.
 //! - An element leaves its queue only in the reply to a pop, and returns only through a requeue.
 //! - Each pop is delivered to one worker, requeued or kept in doubt. It is never both delivered and
-//!   requeued. A reply may be lost with its connection only if the pop has no delivery tag.
+//!   requeued. A reply may be lost with its connection only if the pop leaves its element in
+//!   another key, or pending.
 //! - A subscriber receives a contiguous range of the log's messages. The range starts between the
 //!   subscribe command and its reply, and before every message that was sent to the subscriber's
 //!   node after the command.
@@ -15,7 +16,6 @@ use bytes::Bytes;
 use model::commands::UNACKED;
 use model::operation::{Audience, CHANNELS_DB};
 use model::transaction::{Edit, Effects};
-use model::version::DELIVERY_TAGS;
 use raft::Index;
 
 use super::model::Item;
@@ -35,15 +35,8 @@ pub(super) struct Ledger {
     messages: Vec<(Index, Number)>,
     /// The elements that are out of their queues, each with the entry of its pop.
     taken: BTreeMap<Number, Index>,
-    /// The entries whose replies have elements, unless these were requeued.
-    pops: BTreeMap<Index, Pop>,
-}
-
-#[derive(Clone)]
-struct Pop {
-    numbers: Vec<Number>,
-    /// The format of its entry.
-    version: u32,
+    /// The elements in the reply of each entry, unless they were requeued.
+    pops: BTreeMap<Index, Vec<Number>>,
 }
 
 fn elements_of(item: Option<&Item>) -> BTreeSet<Number> {
@@ -56,7 +49,8 @@ impl Ledger {
     pub(super) fn note(
         &mut self,
         record: &Record,
-        (entry, effects, version): (&Entry, &Effects<'_>, u32),
+        entry: &Entry,
+        effects: &Effects<'_>,
         model: &Model,
     ) -> Result<(), Violation> {
         let index = model.applied;
@@ -99,8 +93,7 @@ impl Ledger {
                 return Err(Violation::new(ONE_WAITER, what));
             }
         }
-        self.pops
-            .extend((!replied.is_empty()).then_some((index, Pop { numbers: replied, version })));
+        self.pops.extend((!replied.is_empty()).then_some((index, replied)));
         Ok(())
     }
 
@@ -144,23 +137,22 @@ impl Ledger {
         let mut pops = self.pops.clone();
         let mut explain = |numbers: &Vec<Number>| {
             let index = self.taken.get(numbers.first()?)?;
-            pops.remove(index).filter(|pop| pop.numbers == *numbers)
+            pops.remove(index).filter(|pop| pop == numbers)
         };
         if let Some(numbers) = record.popped.iter().find(|numbers| explain(numbers).is_none()) {
             let what = format!("a worker has got {numbers:?} without an entry of its own");
             return Err(Violation::new(ONE_WAITER, what));
         }
         let Some(in_doubt) = &record.in_doubt else { return Ok(()) };
-        pops.retain(|_, pop| !in_doubt.contains(&pop.numbers));
+        pops.retain(|_, pop| !in_doubt.contains(pop));
         // Each broken pop explains one later entry. Those of fewer queues are used up first.
         let mut broken = record.broken.clone();
         broken.sort_by_key(|it| it.queues.len());
-        for (index, Pop { numbers, version }) in pops {
+        for (index, numbers) in pops {
             let is_its = |it: &Queue| Target::Queue(*it) == record.targets[numbers[0] as usize];
-            let lacks_tag = version < DELIVERY_TAGS || record.has_old_nodes;
-            let excuse = broken.iter().position(|it| {
-                (it.is_reliable || lacks_tag) && it.after < index && it.queues.iter().any(is_its)
-            });
+            let excuse = broken
+                .iter()
+                .position(|it| it.is_reliable && it.after < index && it.queues.iter().any(is_its));
             let Some(excuse) = excuse else {
                 let rule = "an element is in its queue, delivered, or kept in doubt";
                 return Err(Violation::new(rule, format!("entry {index} pops {numbers:?}")));

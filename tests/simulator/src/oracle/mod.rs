@@ -16,6 +16,7 @@ mod describe;
 mod eviction;
 mod jobs;
 mod model;
+mod rules;
 pub(crate) mod search;
 mod sessions;
 mod stored;
@@ -28,6 +29,7 @@ mod watchers;
 pub(crate) mod witness;
 
 pub(crate) use model::Model;
+pub(crate) use rules::Rules;
 pub use transactions::Counts;
 pub(crate) use transactions::audits;
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use model::operation::{Db, ItemType, Marks, SCRIPTS_DB, Stamp, StoreVerb};
-use model::version::COLLECTIONS;
 use raft::Index;
 
+use super::rules::Rules;
 use super::stored::Stored;
 use crate::history::{
     Arithmetic, FLUSH_AFTER_S, HOLDER, Key, OpId, Reply, Write, can_be_lock, db_of, delta_of,
@@ -139,7 +139,9 @@ fn half_second(time_ms: u64) -> u64 {
 fn deadline(exptime: i64, Stamp { clock_ms, version, .. }: Stamp) -> Option<u64> {
     match u64::try_from(exptime) {
         Ok(0) => None,
-        Ok(seconds) if version == 1 => Some(half_second(clock_ms + seconds * 1000)),
+        Ok(seconds) if !Rules::of(version).exact_deadlines => {
+            Some(half_second(clock_ms + seconds * 1000))
+        }
         Ok(seconds) => Some(clock_ms + seconds * 1000 + 1),
         Err(_) => Some(0),
     }
@@ -153,7 +155,7 @@ pub(crate) struct Model {
     pub(crate) cas: u64,
     /// The entry that is being applied.
     pub(crate) applied: Index,
-    /// Whether locks outlast flushes and deletes of a prefix, as they do from format 2 on.
+    /// [`Rules::locks_survive_flush`] for the entries so far.
     pub(crate) keeps_locks: bool,
     /// The last entry that has flushed database 0, or deleted a prefix.
     pub(super) cleared: Index,
@@ -243,8 +245,8 @@ impl Model {
             | Write::Flush { .. } => marks,
         };
         let old = old.map(|item| (&item.value, item.flags));
-        // In older formats, an `add` takes a collection for a missing item.
-        let is_taken = stamp.version >= COLLECTIONS && self.items.contains_key(&key);
+        // `old` has only strings, but a collection also makes an `add` fail.
+        let is_taken = self.items.contains_key(&key);
         let (reply, effect) = match write {
             Write::Store { verb: StoreVerb::Add, .. } if is_taken => {
                 (Reply::NotStored, Effect::Nothing)

@@ -3,13 +3,12 @@
 //!
 //! Sessions end frequently in the simulation. In three runs out of four, the real table has space
 //! for only a few replies, and for barely more sessions than there are servers and load balancers.
-//! Clocks may also jump ahead by up to an hour, which ends all sessions in formats before 4. The
-//! replicated clock then stands still for the rest of the run.
+//! Clocks may also jump ahead by up to an hour. The replicated clock then stands still for the
+//! rest of the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::operation::{OpenSession, Operation};
-use model::version::COLLECTIONS;
 use raft::Index;
 use state::command::{Action, Command, RequestId};
 use state::keystore::sessions::{LONGEST_PAUSE_MS, Limits, SESSION_TTL_MS};
@@ -40,9 +39,7 @@ impl Sessions {
     /// log.
     pub(super) fn skips(&mut self, command: &Command<'_>) -> bool {
         let pause_ms = command.clock_ms.saturating_sub(self.clock_ms + LONGEST_PAUSE_MS);
-        if command.version >= COLLECTIONS {
-            self.open.values_mut().for_each(|session| session.used_ms += pause_ms);
-        }
+        self.open.values_mut().for_each(|session| session.used_ms += pause_ms);
         self.clock_ms = self.clock_ms.max(command.clock_ms);
         command.id.is_some_and(|id| self.is_over(command.clock_ms) || !self.is_first(id))
     }

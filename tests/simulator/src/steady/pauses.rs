@@ -2,15 +2,15 @@
 //! precede a write in the batch.
 //!
 //! The reply "no leader" must therefore not arrive before the deadline. There are two exceptions:
-//! the batch's session has ended, or the leader cannot know what the reads saw because it runs an
-//! older release, has restarted or has received a snapshot in the meantime.
+//! the batch's session has ended, or the leader cannot know what the reads saw because it has
+//! restarted or has received a snapshot in the meantime.
 
 use std::collections::BTreeMap;
 
 use model::limits::REQUEST_DEADLINE;
 use model::request::Request;
 use model::response::Refusal;
-use model::version::LONG_WORK;
+use model::version::OLDEST_PEER;
 
 use crate::answers::is_refusal;
 use crate::jobs::Node;
@@ -30,11 +30,12 @@ pub(crate) struct Pauses {
 }
 
 impl World {
-    /// Notes that a batch reaches a load balancer.
+    /// Notes that a batch reaches a load balancer. The rule applies once the cluster has begun to
+    /// serve, which is when all running servers have applied the first entry in a current format.
     pub(crate) fn expect_pause(&mut self, batch: u64) {
         let mut drivers = self.hosts.iter().filter_map(|host| host.driver()).peekable();
         if drivers.peek().is_some()
-            && drivers.all(|it| it.keystore().now_stamp().version >= LONG_WORK)
+            && drivers.all(|it| it.keystore().now_stamp().version >= OLDEST_PEER)
         {
             self.steady.pauses.arrived.insert(batch, self.now);
         }

@@ -128,7 +128,7 @@ impl Workload {
     pub(crate) fn new(plan: &Plan) -> Option<Self> {
         let rng = &mut Rng::new(plan.seed, 61);
         let work = &plan.work;
-        let is_high = plan.seed >= HIGH_DATABASES_FROM && !plan.faults.has(Fault::Upgrade);
+        let is_high = plan.seed >= HIGH_DATABASES_FROM;
         let other_db = rng.between(1, if is_high { 30 } else { 15 }) as Db;
         let accounts_db = *rng.pick(&[0, other_db]);
         // The leader alone runs a transaction. It would pass on a flipped bit of its memory.

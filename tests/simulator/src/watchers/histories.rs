@@ -5,8 +5,8 @@
 //! fast.
 //!
 //! In half of the runs, the servers have no explicit size. Until such a cluster has had a watch or
-//! has a `history-size`, no history may hold a value, and no checkpoint may hold an event. Runs
-//! with an upgrade are exempt, because earlier formats keep values.
+//! has a `history-size`, no history may hold a value, and no checkpoint may hold an event. The
+//! rule ends with the first entry in an earlier format that keeps values regardless.
 
 use model::operation::Events;
 use model::settings::{HISTORY_SIZE, WATCHED};

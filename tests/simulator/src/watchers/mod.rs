@@ -26,11 +26,9 @@ use bytes::Bytes;
 use model::collections::MAX_LEAF_BYTES;
 use model::operation::{EventFormat, EventId, EventKind, ItemType, StoreVerb};
 use model::request::poll::EventsPoll;
-use model::response::Refusal;
-use model::settings::SINCE_VERSION;
 use model::transaction::Reply;
 
-use crate::answers::{failed, is_refusal, take_line};
+use crate::answers::{failed, take_line};
 use crate::clients::{Answer, When};
 use crate::ending::Stage;
 use crate::event::Event;
@@ -205,10 +203,7 @@ impl World {
             None
         });
         let may_be_off = self.clients.history.watched.limits.0 == 0;
-        // A cluster with a server of the first format cannot record its first watch.
-        let is_too_old =
-            says_not_upgraded(answer) && self.hosts.iter().any(|host| host.newest < SINCE_VERSION);
-        let is_off = is_too_old || may_be_off && reply.as_ref().is_some_and(says_no_history);
+        let is_off = may_be_off && reply.as_ref().is_some_and(says_no_history);
         let told = reply.filter(|_| !is_off).and_then(|reply| {
             question.with(&reply).or_else(|| {
                 self.fail("an answer that cannot be", format!("watcher {watcher}: {reply:?}"));
@@ -292,11 +287,6 @@ fn reply_in(answer: &Answer) -> Result<Option<Reply>, Bytes> {
     let mut rest = &text[..];
     let reply = take_packed(&mut rest).filter(|_| rest.is_empty());
     reply.map(Some).ok_or_else(|| Bytes::copy_from_slice(text))
-}
-
-fn says_not_upgraded(answer: &Answer) -> bool {
-    matches!(answer, Answer::Replies(text)
-        if take_line(&mut &text[..]).is_some_and(|line| is_refusal(line, Refusal::NotUpgraded)))
 }
 
 fn says_no_history(reply: &Reply) -> bool {

@@ -20,7 +20,7 @@ pub(crate) struct Record {
     pub(crate) limits: (u64, u64),
     /// Whether the histories may lack values until the first watch or a `history-size`.
     pub(crate) awaits_watch: bool,
-    /// Whether they must lack them, because the run also has no earlier format.
+    /// Whether they must lack them, because no entry so far has a format that always keeps values.
     pub(crate) begins_without_values: bool,
     /// Whether a flipped bit may have given an item a deadline in millions of years.
     pub(crate) may_rot: bool,

@@ -1,7 +1,9 @@
 //! Tests that simulation runs reach rare cases, are exactly reproducible and detect the bugs
 //! planted in the simulated components.
 
-use simulator::{Bug, Counts, Hunt, JobCounts, Options, Tally, WatchCounts, catch, on_a_runner};
+use simulator::{
+    Bug, Counts, Fault, FaultSet, Hunt, JobCounts, Options, Tally, WatchCounts, catch, on_a_runner,
+};
 
 fn hunt(options: Options, runs: u64) -> Tally {
     let hunt = Hunt { options, runs, within: None, jobs: 2, first_only: false };
@@ -62,13 +64,31 @@ fn seeds_with_standbys_complete_switchovers() {
 }
 
 #[test]
+fn seeds_with_an_upgrade_roll_servers_back() {
+    let faults = FaultSet::NONE.with(Fault::Upgrade).with(Fault::Crash);
+    let reports =
+        [16, 55, 66, 71].map(|seed| on_a_runner(Options { faults, ..Options::of_seed(seed) }));
+    assert_eq!(reports.iter().find_map(|report| report.violation.as_ref()), None);
+    assert!(reports.iter().any(|report| report.rollbacks > 0));
+}
+
+#[test]
+fn seeds_with_an_old_log_check_its_replay() {
+    let faults = FaultSet::NONE.with(Fault::OldLog).with(Fault::Crash);
+    let reports =
+        [8, 27, 28, 34].map(|seed| on_a_runner(Options { faults, ..Options::of_seed(seed) }));
+    assert_eq!(reports.iter().find_map(|report| report.violation.as_ref()), None);
+    assert!(reports.iter().any(|report| report.checked_replays > 0));
+}
+
+#[test]
 fn seeds_of_rare_cases_break_no_rule() {
     for seed in [
         1300000211, 1300000430, 1300002174, 770_282, 880_507, 881_621, 881_805, 990_055, 991_099,
         995_901, 2_100_168, 2_100_238, 3_100_020, 3_101_518, 3_103_091, 4_100_409, 5_018_057,
-        6_029_743, 8_200_863, 726, 1600004326, 2000008198, 3200004420, 3200007011, 8500002470,
-        8700001547, 8800016315, 9000003820, 9100002548, 9100007599, 9200008396, 9800003465,
-        9900014862, 9900025896, 9900044811, 9900052734, 9900062075, 9900063361, 9900063956,
+        6_029_743, 8_200_863, 726, 1600004326, 2000008198, 3200004420, 3200007011, 8700001547,
+        8800016315, 9000003820, 9100002548, 9100007599, 9200008396, 9900014862, 9900025896,
+        9900044811, 9900052734, 9900063361, 9900063956,
     ] {
         assert_eq!(on_a_runner(Options::of_seed(seed)).violation, None, "seed {seed}");
     }

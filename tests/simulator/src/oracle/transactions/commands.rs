@@ -37,8 +37,6 @@ pub(super) struct Store {
     pub(super) stored: BTreeSet<Key>,
     /// The databases that it has emptied.
     pub(super) flushed: BTreeSet<Db>,
-    /// Whether its cluster writes a format without lists and the like.
-    pub(super) is_older: bool,
     /// Whether the memory limit refuses what its scripts add.
     pub(super) is_full: bool,
     /// The keys whose items had no deadline before it.
@@ -56,7 +54,6 @@ impl Store {
             items,
             stored: BTreeSet::new(),
             flushed: BTreeSet::new(),
-            is_older: false,
             is_full: false,
             lasting,
             revision,
@@ -196,9 +193,6 @@ impl Store {
     fn collection(&mut self, key: Key, verb: &Verb) -> Reply {
         let item_type = verb.item_type();
         let second = verb.second_key();
-        if self.is_older && item_type != ItemType::Hash {
-            return Err(LIMIT);
-        }
         let mut before = [self.elements(key, item_type)?, Vec::new()];
         let has_no_source = matches!(verb, Verb::Move(_)) && before[0].is_empty();
         if let Some(second) = second.filter(|_| !has_no_source) {

@@ -17,7 +17,7 @@ use crate::oracle::stored::{Stored, unpack, value_of};
 use crate::oracle::swaps::swapped;
 use crate::oracle::watchers::Changes;
 use crate::oracle::{Model, Violation};
-use crate::transactions::{Command, Script, Value, number_in_value};
+use crate::transactions::{Script, Value, number_in_value};
 
 /// The entry of a transaction, applied to the model's items.
 pub(in crate::oracle) struct Entry {
@@ -207,9 +207,6 @@ impl Entry {
             return fail("a WATCH misses no change", String::new());
         }
         let mut store = Store::new(model.items.clone(), self.index - 1, self.clock_ms);
-        // What only reads may get an entry for its place in a pipeline, and need not be refused.
-        let may_run = case.transaction.commands().all(Command::only_reads);
-        store.is_older = self.index < case.collections_from && !may_run;
         store.is_full = case.is_full(&self.reply);
         let reply = store.run(case.transaction, holds);
         if reply != self.reply {
@@ -225,9 +222,6 @@ impl Entry {
             let logged = logged(key);
             let meant = store.items.get(key);
             return fail(WHOLE, format!(" leaves {logged:?} under k{key}, not {meant:?}"));
-        }
-        if store.is_older && self.items.values().any(Item::is_tree) {
-            return fail("every member can read what the leader writes", " has a tree".to_owned());
         }
         if store.flushed != self.flushed {
             return fail(WHOLE, format!(" empties the databases {:?}", self.flushed));

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use model::collections::MAX_LEAF_BYTES;
 use model::operation::ItemType;
 use model::transaction::{Edit, Effects};
-use model::version::TRANSACTIONS;
 use raft::{Index, Term};
 use state::command::{Action, Command};
 
 use super::Counts;
 use crate::history::OpId;
+use crate::oracle::Rules;
 
 /// The entries so far.
 #[derive(Default)]
@@ -31,7 +31,7 @@ struct First {
 impl Entries {
     /// Notes a write that is skipped, as a repeat or for want of a session.
     pub(in crate::oracle) fn skipped(&mut self, index: Index, term: Term, command: &Command<'_>) {
-        if command.version >= TRANSACTIONS {
+        if Rules::of(command.version).guards_count_skips {
             self.skips = xxhash_rust::xxh3::xxh3_64_with_seed(&index.to_le_bytes(), self.skips);
         }
         if let (Some(id), Action::Effects(_)) = (command.id, command.action)
@@ -74,7 +74,8 @@ impl Entries {
             | Edit::Swap(_) => {}
             Edit::Put(put) => {
                 counts.partial_changes += u64::from(put.front + put.back > 0);
-                counts.collections += u64::from(!put.item_type.is_in_format_3());
+                counts.collections +=
+                    u64::from(!matches!(put.item_type, ItemType::String | ItemType::Hash));
             }
             Edit::Hold => counts.moved_trees += 1,
             Edit::Splice(spliced) if !spliced.is_last => counts.continued += 1,

@@ -24,7 +24,6 @@ mod watches;
 use std::collections::BTreeMap;
 
 use model::operation::SCRIPTS_DB;
-use raft::Index;
 
 use super::Violation;
 use super::describe::describe;
@@ -96,8 +95,6 @@ impl std::ops::AddAssign for Counts {
 pub(super) struct Case<'a> {
     pub(super) history: &'a History,
     pub(super) watches: &'a Watches,
-    /// The first entry in a format with lists and the like.
-    pub(super) collections_from: Index,
     pub(super) has_memory_limit: bool,
     pub(super) number: OpId,
     pub(super) transaction: &'a Transaction,
@@ -180,9 +177,8 @@ impl Case<'_> {
     fn explains(&self, told: &Value, items: BTreeMap<Key, Item>, revision: u64) -> bool {
         let holds = self.holds(&items, revision);
         let store = Store::new(items, revision, 0);
-        let gives = |holds, is_older| {
+        let gives = |holds| {
             let mut after = store.clone();
-            after.is_older = is_older;
             after.is_full = self.is_full(told);
             let reply = after.run(self.transaction, holds);
             // An `EVAL` loads its script even if that fails.
@@ -190,9 +186,6 @@ impl Case<'_> {
             reply == *told
                 && after.items.iter().filter(is_data).eq(store.items.iter().filter(is_data))
         };
-        // An older format refuses only those commands of collections that get an entry.
-        let may_be_older = revision < self.collections_from;
-        let gives = |holds| gives(holds, false) || (may_be_older && gives(holds, true));
         (holds != Holds::No && gives(true)) || (holds != Holds::Yes && gives(false))
     }
 }

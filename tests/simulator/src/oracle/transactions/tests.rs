@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use model::operation::{ItemType, Stamp};
 use model::transaction::{Edit, Effect, Effects, Flushes, Put, Reply, ReplyShape};
-use model::version::TRANSACTIONS;
+use model::version::NEWEST;
 use raft::Body;
 use state::command::{self, Payload};
 use state::keystore::sessions::Limits;
@@ -69,7 +69,7 @@ impl Story {
         }
         let effects =
             Effects { guard: self.guard, flushes: Flushes::NONE, reply, changes: &packed };
-        let stamp = Stamp { clock_ms: 1, offset_ms: 0, version: TRANSACTIONS };
+        let stamp = Stamp { clock_ms: 1, offset_ms: 0, version: NEWEST };
         command::Command::new(stamp, None, command::Action::Effects(effects)).encode(&mut bytes);
         Payload(bytes.freeze())
     }

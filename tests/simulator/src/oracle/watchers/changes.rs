@@ -10,11 +10,11 @@ use model::collections::{Entries, MAX_LEAF_BYTES};
 use model::operation::{Db, StoreVerb};
 use model::operation::{Event, EventId, EventKind, ItemType, SCRIPTS_DB, Stamp};
 use model::settings::{HISTORY_SIZE, WATCHED};
-use model::version::{COLLECTIONS, TRANSACTIONS};
 use raft::Index;
 use state::command::decode_settings_change;
 
 use crate::history::{Key, Write, db_of, key_name, prefix_of};
+use crate::oracle::Rules;
 use crate::oracle::model::Item;
 use crate::oracle::stored::pack;
 
@@ -111,8 +111,6 @@ pub(in crate::oracle) struct Changes {
     pub(super) watched_at: Option<Index>,
     /// The first entry that has recorded a watch or changed `history-size`.
     pub(super) requested_at: Option<Index>,
-    /// Whether the format of the current entry has deferred events.
-    defers: bool,
     /// The last entry that has stored each lock again, because it has outlasted other items.
     spared: BTreeMap<Key, Index>,
 }
@@ -124,8 +122,7 @@ impl Changes {
         if stamp.offset_ms != self.offset_at(index) {
             self.offsets.push((index, stamp.offset_ms));
         }
-        self.defers = stamp.version >= COLLECTIONS;
-        if stamp.version >= TRANSACTIONS {
+        if Rules::of(stamp.version).has_watches {
             self.kept_from.get_or_insert(index);
         }
         let due = items.iter().filter_map(|(key, item)| {
@@ -237,7 +234,7 @@ impl Changes {
             change.head.id = self.next;
             let is_long_hash =
                 change.head.item_type == ItemType::Hash && change.value.len() > MAX_LEAF_BYTES;
-            change.may_be_deferred |= self.defers && is_long_hash;
+            change.may_be_deferred |= is_long_hash;
             self.next.number += 1;
             self.all.push(change);
         }

@@ -13,7 +13,6 @@ mod transactions;
 use std::collections::BTreeMap;
 
 use model::operation::{Delta, EventKind, Operation, any_packed_keys};
-use model::version::COLLECTIONS;
 use raft::{Body, Index};
 use state::command::{self, Command, Payload};
 use state::keystore::sessions::Limits;
@@ -23,6 +22,7 @@ use super::describe::describe;
 use super::eviction::EvictionBound;
 use super::jobs::Ledger;
 use super::model::Model;
+use super::rules::Rules;
 use super::sessions::Sessions;
 use super::transactions::series::Series;
 use super::transactions::{Counts, Entries, Watches};
@@ -62,7 +62,6 @@ pub(crate) fn check(
         eviction: EvictionBound::new(history, memory_bytes),
         clock_ms: 0,
         point: LogPoint::default(),
-        collections_from: Index::MAX,
         watches: Watches::default(),
         entries: Entries::default(),
         changes: Changes::default(),
@@ -96,8 +95,6 @@ struct Replay<'a> {
     clock_ms: u64,
     /// The place of the current write.
     point: LogPoint,
-    /// The first entry in a format with lists and the like.
-    collections_from: Index,
     watches: Watches,
     entries: Entries,
     changes: Changes,
@@ -201,10 +198,9 @@ impl Replay<'_> {
         }
         self.clock_ms = command.clock_ms;
         self.model.applied = index;
-        if command.version >= COLLECTIONS {
-            self.collections_from = self.collections_from.min(index);
-        }
-        if command.version >= 2 && !std::mem::replace(&mut self.model.keeps_locks, true) {
+        if Rules::of(command.version).locks_survive_flush
+            && !std::mem::replace(&mut self.model.keeps_locks, true)
+        {
             // A flush that is still to come no longer ends the locks.
             let keys: Vec<Key> = self.model.items.keys().copied().collect();
             keys.into_iter().for_each(|key| self.note(LogPoint::time_of(index), key));

@@ -16,9 +16,9 @@ use crate::transactions::{Transaction, Value};
 
 impl Replay<'_> {
     pub(super) fn case<'a>(&'a self, number: OpId, transaction: &'a Transaction) -> Case<'a> {
-        let Replay { history, ref watches, collections_from, .. } = *self;
+        let Replay { history, ref watches, .. } = *self;
         let has_memory_limit = self.eviction.limit.is_some();
-        Case { history, watches, collections_from, has_memory_limit, number, transaction }
+        Case { history, watches, has_memory_limit, number, transaction }
     }
 
     /// Checks and applies the entry of a transaction that takes effect.
@@ -37,11 +37,7 @@ impl Replay<'_> {
         let entry = Entry::new(effects, &self.model, self.clock_ms).ok_or_else(phantom)?;
         if self.history.jobs.is_kept {
             swaps::check(&entry, effects, &self.model)?;
-            self.ledger.note(
-                &self.history.jobs,
-                (&entry, effects, command.version),
-                &self.model,
-            )?;
+            self.ledger.note(&self.history.jobs, &entry, effects, &self.model)?;
             entry.note_changes(effects, &self.model, &mut self.changes);
             entry.apply(&mut self.model);
             return Ok(());
