@@ -201,10 +201,11 @@ mod watchers;
 mod world;
 
 pub use bugs::{BUGS, Bug};
+pub use connection::play as play_connection;
 pub use faults::{ALL_FAULTS, Fault, FaultSet};
 pub use hunt::{CATCH_WITHIN, Catch, Hunt, Tally, catch, on_a_runner, shrink};
 pub use jobs::JobCounts;
 pub use oracle::{Counts, Violation};
-pub use run::{Options, Report, run};
+pub use run::{Options, Report, play_shards, run};
 pub use slow::{SLOW, Slow};
 pub use watchers::WatchCounts;

@@ -157,6 +157,15 @@ pub fn run(options: Options) -> Report {
     }
 }
 
+/// Plays only the sharded deployment of a seed, if it has one. Returns the number of replies that
+/// were checked.
+///
+/// # Errors
+/// The first rule that was broken.
+pub fn play_shards(seed: u64) -> Result<usize, Violation> {
+    crate::shards::play(seed, Rc::new(RefCell::new(Trace::new(false))))
+}
+
 thread_local! {
     static PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }

@@ -42,7 +42,10 @@ const GIVES_UP_AFTER: Duration = Duration::from_secs(1);
 
 /// Plays the connection of a seed. Returns how it has ended, if that was before its client was
 /// done.
-pub(crate) fn play(seed: u64) -> Result<Option<Ending>, Violation> {
+///
+/// # Errors
+/// The first rule that was broken.
+pub fn play(seed: u64) -> Result<Option<Ending>, Violation> {
     rights::play(seed)?;
     limits::play(seed)?;
     let mut rng = Rng::new(seed, STREAM);
@@ -293,15 +296,11 @@ fn set_user(config: &PortConfig, settings: &mut ClusterSettings, name: &str, wri
 mod tests {
     use super::*;
 
+    /// The suite `long` plays enough seeds to reach every ending.
     #[test]
-    fn connections_keep_their_invariants_and_reach_every_ending() {
-        let play =
-            |seed| play(seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
-        let endings: Vec<_> = (0..500).map(play).collect();
-        for ending in
-            [None, Some(Ending::Lingering), Some(Ending::Revoked), Some(Ending::OverItsBound)]
-        {
-            assert!(endings.contains(&ending), "{ending:?}");
+    fn connections_keep_their_invariants() {
+        for seed in 0..50 {
+            assert_eq!(play(seed).err(), None, "seed {seed}");
         }
     }
 }

@@ -83,11 +83,24 @@ pub(crate) fn play(seed: u64, trace: Rc<RefCell<Trace>>) -> Result<usize, Violat
 mod tests {
     use super::*;
 
+    /// Plays one seed of a scene. The suite `long` plays more.
+    fn assert_keeps_invariants(scene: fn(Network) -> Result<usize, Violation>) {
+        let network = Network::new(Rng::new(0, STREAM), Rc::new(Trace::new(false).into()));
+        assert!(scene(network).unwrap() > 0);
+    }
+
     #[test]
-    fn shards_keep_their_invariants() {
-        let replies = (0..40).map(|seed| {
-            play(seed, Rc::new(Trace::new(false).into())).map_err(|violation| (seed, violation))
-        });
-        assert!(replies.sum::<Result<usize, _>>().unwrap() > 1_000);
+    fn forming_keeps_the_invariants() {
+        assert_keeps_invariants(forming::play);
+    }
+
+    #[test]
+    fn moving_keeps_the_invariants() {
+        assert_keeps_invariants(moving::play);
+    }
+
+    #[test]
+    fn operating_keeps_the_invariants() {
+        assert_keeps_invariants(operating::play);
     }
 }

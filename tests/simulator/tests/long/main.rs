@@ -5,4 +5,5 @@
 //! ```
 
 mod runs;
+mod scenes;
 mod slow;
