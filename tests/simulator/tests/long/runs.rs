@@ -76,7 +76,7 @@ fn seeds_with_an_upgrade_roll_servers_back() {
 fn seeds_with_an_old_log_check_its_replay() {
     let faults = FaultSet::NONE.with(Fault::OldLog).with(Fault::Crash);
     let reports =
-        [8, 27, 28, 34].map(|seed| on_a_runner(Options { faults, ..Options::of_seed(seed) }));
+        [27, 28, 43, 48].map(|seed| on_a_runner(Options { faults, ..Options::of_seed(seed) }));
     assert_eq!(reports.iter().find_map(|report| report.violation.as_ref()), None);
     assert!(reports.iter().any(|report| report.checked_replays > 0));
 }
