@@ -67,7 +67,7 @@ fn seeds_with_standbys_complete_switchovers() {
 fn seeds_with_an_upgrade_roll_servers_back() {
     let faults = FaultSet::NONE.with(Fault::Upgrade).with(Fault::Crash);
     let reports =
-        [16, 55, 66, 71].map(|seed| on_a_runner(Options { faults, ..Options::of_seed(seed) }));
+        [16, 55, 114, 197].map(|seed| on_a_runner(Options { faults, ..Options::of_seed(seed) }));
     assert_eq!(reports.iter().find_map(|report| report.violation.as_ref()), None);
     assert!(reports.iter().any(|report| report.rollbacks > 0));
 }
