@@ -90,6 +90,10 @@ pub struct Report {
     pub jobs: JobCounts,
     /// The switchovers that were completed.
     pub switchovers: u32,
+    /// The servers that went back to the previous release.
+    pub rollbacks: u32,
+    /// The number of times that a server's state was checked in the middle of an old log.
+    pub checked_replays: u32,
     /// Equal for identical runs.
     pub fingerprint: u64,
     /// The timeline, if it was recorded.
@@ -146,9 +150,20 @@ pub fn run(options: Options) -> Report {
         watches: world.watchers.counts,
         jobs: world.clients.history.jobs.counts,
         switchovers: world.regions.switchovers,
+        rollbacks: world.versions.rollbacks,
+        checked_replays: world.old_log.checked_replays,
         fingerprint: world.fingerprint,
         trace,
     }
+}
+
+/// Plays only the sharded deployment of a seed, if it has one. Returns the number of replies that
+/// were checked.
+///
+/// # Errors
+/// The first rule that was broken.
+pub fn play_shards(seed: u64) -> Result<usize, Violation> {
+    crate::shards::play(seed, Rc::new(RefCell::new(Trace::new(false))))
 }
 
 thread_local! {
