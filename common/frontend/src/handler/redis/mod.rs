@@ -951,8 +951,7 @@ impl RedisHandler {
         let commands = self.subscription.leave();
         self.core.batcher.decoder.forget_subscriptions();
         match why {
-            DropReason::NotUpgraded if commands > 0 => {}
-            DropReason::NotUpgraded | DropReason::PortFull | DropReason::TooManyPrefixes => {
+            DropReason::PortFull | DropReason::TooManyPrefixes => {
                 self.core.connection.ending = Some(Ending::Dismissed(why));
             }
             DropReason::Behind | DropReason::PortBehind | DropReason::Flooded => {

@@ -69,9 +69,6 @@ pub enum DropReason {
     /// The port has reached its limit on `CLIENT TRACKING` prefixes.
     #[error("this node tracks too many prefixes: use fewer, or more load balancers")]
     TooManyPrefixes,
-    /// A server runs an earlier release without Pub/Sub support.
-    #[error("channels need the new release on all servers, not executed: finish the upgrade")]
-    NotUpgraded,
 }
 
 /// The pending output of a subscriber.

@@ -16,7 +16,6 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use cluster::control::{HandOver, ToPeer, Trouble};
-use model::version::LOG_TROUBLE;
 use raft::DurableMark;
 use raft::{Index, NodeId, Persist, Time};
 use state::command::Payload;
@@ -466,7 +465,6 @@ impl WriteErrors {
         // Report to the leader while the trouble lasts, and once more when it has ended.
         if self.trouble().or(self.reported_trouble).is_some()
             && let Some(leader) = driver.local.other_leader()
-            && driver.local.versions.both_support(leader, LOG_TROUBLE)
         {
             self.reported_trouble = self.trouble();
             let takes_deletes = self.is_on_reserve && self.trouble.is_none();
