@@ -8,7 +8,7 @@
 //!    accordingly, and the client gets the replies to its commands.
 //!
 //! The hub reads messages from the *ring*, the cluster's ring buffer of published messages, and
-//! this module distributes them to the subscribers.
+//! `delivery` distributes them to the subscribers.
 //!
 //! A *port* is a node's listener for clients, and a *topic* is a channel, a pattern or a shard
 //! channel. The cluster stores the counts in its *registry*, with one *field* per topic. A *feed*
@@ -21,19 +21,26 @@
 //!
 //! During a restart, a subscriber *departs* from the old process and is *adopted* by the next one.
 
+mod client;
+mod delivery;
+mod saved;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use model::collections::packing::take_bytes;
-use model::commands::draft::subject;
-use model::commands::glob;
-use model::limits::{MAX_ITEM_BYTES, MAX_PORT_SUBSCRIBED_BYTES, MAX_UNREAD_MESSAGE_BYTES};
-use model::operation::{Audience, EventId, Message, Messages, Omission, TopicKind};
+use model::limits::MAX_PORT_SUBSCRIBED_BYTES;
+use model::operation::{EventId, Omission, TopicKind};
 use model::shards::ShardId;
-use protocol::resp::encode::put_message_head;
 use protocol::{Change, Topic};
-use serde::{Deserialize, Serialize};
+
+use client::Client;
+
+pub use client::{DropReason, Mail};
+pub(super) use delivery::STEP_BYTES;
+pub(super) use saved::SavedPosition;
+pub use saved::SavedSubscriber;
 
 /// The maximum number of counts in one registration. With typical names, the leader processes that
 /// many in one turn of its loop.
@@ -47,99 +54,6 @@ pub const OWN_FEED: FeedId = 0;
 
 /// A field of the cluster's registry, with the kind of topic that it counts.
 pub(super) type Field = (TopicKind, Bytes);
-
-/// The reason why a hub dropped a subscriber.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum DropReason {
-    /// The subscriber has too many unread messages.
-    #[error("it has too many unread messages: read faster, or publish less")]
-    Behind,
-    /// The ring no longer holds the port's next message.
-    #[error(
-        "the cluster no longer has the next messages for this node: check the link between them"
-    )]
-    PortBehind,
-    /// One log entry published more than `MAX_ENTRY_MESSAGE_BYTES` of messages, so the ring omitted
-    /// some, including messages for a topic of this subscriber.
-    #[error("one transaction has published too much for it: publish less at once")]
-    Flooded,
-    /// The port has reached its limit on subscriptions.
-    #[error("this node has too many subscriptions: use patterns, or more load balancers")]
-    PortFull,
-    /// The port has reached its limit on `CLIENT TRACKING` prefixes.
-    #[error("this node tracks too many prefixes: use fewer, or more load balancers")]
-    TooManyPrefixes,
-}
-
-/// The pending output of a subscriber.
-#[derive(Default, Debug)]
-pub struct Mail {
-    /// Encoded messages and replies, which other clients may share.
-    pub pieces: Vec<Bytes>,
-    /// This client's share of the memory used by `pieces`.
-    pub share_bytes: usize,
-    /// Whether a subscription change is still pending.
-    pub is_changing: bool,
-    /// Whether the client has any subscription. Meaningful only if no change is pending.
-    pub is_subscribed: bool,
-}
-
-#[derive(Default)]
-pub(super) struct Client {
-    /// The prefix to which the user's keys and channels are limited, or empty if there is no such
-    /// limit. The client receives only messages whose channel starts with it, or keyspace
-    /// notifications whose key does.
-    pub(super) prefix: Bytes,
-    pub(super) is_resp3: bool,
-    /// The client's subscriptions, including those that are admitted but not confirmed yet.
-    topics: BTreeSet<Topic>,
-    mail: Mail,
-    /// The size of the output queued since the client last took its mail.
-    unread_bytes: usize,
-    /// Replaces [`MAX_UNREAD_MESSAGE_BYTES`] as the limit for `unread_bytes`.
-    pub(super) max_unread_bytes: Option<usize>,
-    pub(super) dismissal: Option<DropReason>,
-    pub(super) waker: Option<Waker>,
-    /// For each feed, the position up to which the previous process delivered this client's
-    /// messages.
-    inherited: BTreeMap<FeedId, EventId>,
-}
-
-impl Client {
-    #[inline]
-    pub(super) fn inherited_position(&self, feed: FeedId) -> EventId {
-        self.inherited.get(&feed).copied().unwrap_or_default()
-    }
-
-    /// Queues encoded output for the client, or dismisses the client if it has fallen too far
-    /// behind. `share_bytes` is its share of the memory of `piece`.
-    #[inline]
-    pub(super) fn post(&mut self, piece: Bytes, share_bytes: usize) {
-        if self.unread_bytes > self.max_unread_bytes.unwrap_or(MAX_UNREAD_MESSAGE_BYTES) {
-            self.dismiss(DropReason::Behind);
-        }
-        if self.dismissal.is_none() {
-            if self.mail.pieces.is_empty() {
-                self.wake();
-            }
-            // Cap the size that a piece counts for, so that one large message does not by itself
-            // make the client appear to be behind.
-            self.unread_bytes += piece.len().min(MAX_ITEM_BYTES);
-            self.mail.share_bytes += share_bytes;
-            self.mail.pieces.push(piece);
-        }
-    }
-
-    fn dismiss(&mut self, why: DropReason) {
-        self.dismissal.get_or_insert(why);
-        self.mail = Mail::default();
-        self.wake();
-    }
-
-    fn wake(&self) {
-        self.waker.iter().for_each(Waker::wake_by_ref);
-    }
-}
 
 /// The number of subscribers for each field of the cluster's registry.
 #[derive(Default)]
@@ -396,195 +310,4 @@ impl Subscribers {
             routes.remove(&name);
         }
     }
-}
-
-// Handing a subscriber over to the node's next process.
-//
-// The new process's hub takes over the name under which the port is registered. The cluster
-// therefore never stops counting the subscriber, and keeps storing its messages. The new hub starts
-// at the earliest position of all inherited subscribers, and gives each only the messages after its
-// own position.
-
-/// The saved state of a subscriber, which the next process reads as JSON.
-#[derive(Serialize, Deserialize, Debug)]
-#[serde(deny_unknown_fields)]
-pub struct SavedSubscriber {
-    pub(super) port: Vec<u8>,
-    /// The sequence number of the port's last registration.
-    pub(super) number: u64,
-    /// Identifies the cluster to whose ring `after` refers, or `None` if no reply has named it yet.
-    /// If the next process gets messages from a different cluster, it dismisses the subscribers.
-    pub(super) cluster: Option<Vec<u8>>,
-    /// Whether the cluster's registry may be missing some of the port's subscriptions.
-    pub(super) is_unlisted: bool,
-    /// The position up to which the subscriber has received its messages.
-    pub(super) after: (u64, u32),
-    /// The subscriber's positions in the messages of other shards.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) other_shards: Vec<SavedPosition>,
-    pub(super) prefix: Vec<u8>,
-    pub(super) is_resp3: bool,
-    /// The subscribed names, indexed by `TopicKind`.
-    pub(super) names: [Vec<Vec<u8>>; 3],
-}
-
-impl SavedSubscriber {
-    /// Returns the subscriber's topics.
-    pub fn topics(&self) -> impl Iterator<Item = Topic> {
-        TopicKind::ALL.into_iter().zip(&self.names).flat_map(|(kind, names)| {
-            names.iter().map(move |name| Topic { kind, name: Bytes::copy_from_slice(name) })
-        })
-    }
-
-    /// Returns the user's prefix, which filters the subscriber's messages.
-    pub fn prefix(&self) -> Bytes {
-        Bytes::copy_from_slice(&self.prefix)
-    }
-
-    /// Returns the subscriber's position in each feed.
-    pub(super) fn positions(&self) -> Vec<SavedPosition> {
-        let SavedSubscriber { is_unlisted, after, .. } = *self;
-        let own =
-            SavedPosition { feed: OWN_FEED, cluster: self.cluster.clone(), is_unlisted, after };
-        [&[own], &self.other_shards[..]].concat()
-    }
-}
-
-/// A saved subscriber's position in one feed. `cluster`, `is_unlisted` and `after` mean the same as
-/// in [`SavedSubscriber`], but refer to the cluster that `feed` reads.
-#[derive(Clone, Serialize, Deserialize, Debug)]
-#[serde(deny_unknown_fields)]
-pub(super) struct SavedPosition {
-    pub(super) feed: FeedId,
-    pub(super) cluster: Option<Vec<u8>>,
-    pub(super) is_unlisted: bool,
-    pub(super) after: (u64, u32),
-}
-
-impl SavedPosition {
-    pub(super) fn after(&self) -> EventId {
-        EventId { revision: self.after.0, number: self.after.1 }
-    }
-}
-
-// Delivery of messages to subscribers. Consecutive messages of one channel form a *run*, which is
-// encoded once per RESP version and shared by all of the channel's subscribers.
-
-/// The work budget of one delivery step, expressed as the number of bytes that could be copied in
-/// the same time.
-pub(super) const STEP_BYTES: usize = 4 * 1024 * 1024;
-
-/// The size at which a run is cut off.
-const RUN_BYTES: usize = 128 * 1024;
-
-/// The cost of one lookup, or of posting one piece to one client, expressed in copied bytes.
-const PIECE_BYTES: usize = 64;
-
-/// The maximum framing overhead that RESP adds to a message.
-const FRAMING_BYTES: usize = 48;
-
-impl Subscribers {
-    /// Delivers `first` and the messages of `later` that belong to its run. Returns the work done,
-    /// in bytes. If matching the patterns exceeds one step, `next_pattern` records where to resume
-    /// with the same message.
-    pub(super) fn fan_out<'a>(
-        &mut self,
-        (feed, encoded): (FeedId, &'a Bytes),
-        first: Message<'a>,
-        later: &mut Messages<'a>,
-        next_pattern: &mut Option<Bytes>,
-    ) -> usize {
-        let [channels, patterns, shards] = &self.routes;
-        let is_shard = first.audience == Audience::Shard;
-        let mut work_bytes = PIECE_BYTES;
-
-        // Collect the routes: the channel's own subscribers, unless this call resumes an earlier
-        // one, and those of each matching pattern.
-        let from = next_pattern.take();
-        let named = if is_shard { shards } else { channels }.get(first.channel);
-        let mut routes = Vec::from_iter(named.filter(|_| from.is_none()).map(|ids| (None, ids)));
-        for (pattern, ids) in
-            patterns.range(from.clone().unwrap_or_default()..).take_while(|_| !is_shard)
-        {
-            if work_bytes >= STEP_BYTES {
-                *next_pattern = Some(pattern.clone());
-                break;
-            }
-            work_bytes += PIECE_BYTES;
-            if glob::matches_channel(pattern, first.channel, &mut work_bytes) {
-                routes.push((Some(&pattern[..]), ids));
-                work_bytes += first.channel.len() + first.payload.len();
-            }
-        }
-        // With several matching routes, deliver one message at a time, so that a client gets all
-        // copies of a message before the next. Do the same while an adopted client may already have
-        // this message, because the check below looks only at the first message of a run.
-        let is_new_to_all = self.latest_arrival.get(&feed).is_none_or(|latest| first.id > *latest);
-        let run = match routes.len() {
-            0 => return work_bytes,
-            1 if from.is_none() && next_pattern.is_none() && is_new_to_all => {
-                take_run(first, later)
-            }
-            _ => vec![first],
-        };
-
-        // Encode the run once per route and RESP version. Skip clients that got it from the
-        // previous process, or whose user's prefix excludes it.
-        let subject = subject(first.channel, first.payload);
-        for (pattern, ids) in routes {
-            let mut pieces: [Option<Vec<Bytes>>; 2] = [None, None];
-            for id in ids {
-                let client = &mut self.clients[*id];
-                let is_new =
-                    client.dismissal.is_none() && first.id > client.inherited_position(feed);
-                if is_new && subject.starts_with(&client.prefix) {
-                    let pieces = pieces[usize::from(client.is_resp3)]
-                        .get_or_insert_with(|| encode(encoded, &run, pattern, client.is_resp3));
-                    pieces.iter().for_each(|it| client.post(it.clone(), it.len() / ids.len()));
-                }
-            }
-            work_bytes += PIECE_BYTES * ids.len();
-            work_bytes += pieces.iter().flatten().flatten().map(Bytes::len).sum::<usize>();
-        }
-        work_bytes
-    }
-}
-
-/// Returns `first` and the following messages that have the same recipients, up to about
-/// `RUN_BYTES`.
-fn take_run<'a>(first: Message<'a>, later: &mut Messages<'a>) -> Vec<Message<'a>> {
-    let address = |it: &Message<'a>| (it.audience, it.channel, subject(it.channel, it.payload));
-    let end = later.0.len().saturating_sub(RUN_BYTES);
-    let mut run = vec![first];
-    while later.0.len() > end
-        && let Some(next) = later.next_if(|next| address(next) == address(&first))
-    {
-        run.push(next);
-    }
-    run
-}
-
-/// Encodes a run for its subscribers. Large payloads are shared with `encoded` instead of copied.
-fn encode(
-    encoded: &Bytes,
-    run: &[Message<'_>],
-    pattern: Option<&[u8]>,
-    is_resp3: bool,
-) -> Vec<Bytes> {
-    let added = FRAMING_BYTES + pattern.map_or(0, <[u8]>::len);
-    let is_large = |it: &Message<'_>| it.payload.len() > MAX_ITEM_BYTES;
-    let copied = run.iter().filter(|it| !is_large(it));
-    let bytes = copied.map(|it| added + it.channel.len() + it.payload.len()).sum();
-    let mut pieces = Vec::new();
-    let mut out = BytesMut::with_capacity(bytes);
-    for message in run {
-        put_message_head(message, pattern, is_resp3, &mut out);
-        match is_large(message) {
-            true => pieces.extend([out.split().freeze(), encoded.slice_ref(message.payload)]),
-            false => out.extend_from_slice(message.payload),
-        }
-        out.extend_from_slice(b"\r\n");
-    }
-    pieces.push(out.freeze());
-    pieces
 }
