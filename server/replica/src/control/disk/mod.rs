@@ -10,6 +10,8 @@ mod data_limit;
 pub(super) mod log;
 pub(super) mod snapshots;
 pub(super) mod space;
+mod tail;
+pub(super) mod write_errors;
 
 use raft::{Index, SnapshotMeta, Status};
 use state::keystore::FrozenKeystore;
@@ -24,8 +26,9 @@ use super::{
 use crate::requests::{Driver, Now};
 use checkpoints::Checkpoints;
 use data_limit::DataLimits;
-use log::{Log, WriteErrors};
+use log::Log;
 use snapshots::Snapshots;
+use write_errors::WriteErrors;
 
 /// The maximum length of the log tail when no peer or backup needs it. A short tail is still kept
 /// so that an operator can inspect the latest writes.

@@ -153,7 +153,7 @@ impl Health {
     }
 
     /// Stops timing a write that the disk rejected. Write errors do not count as slowness, and are
-    /// handled in `disk/log.rs`.
+    /// handled in `disk/write_errors.rs`.
     pub(super) fn cancel_write_timing(&mut self) {
         self.disk.began = None;
     }
