@@ -48,7 +48,7 @@ use base::telemetry::commands::Tally;
 use bytes::{Bytes, BytesMut};
 use model::commands;
 use model::commands::{CLUSTER_DISABLED, Spec, Verb, wrong_arity};
-use model::limits::SizeLimits;
+use model::limits::{MAX_COMMANDS, MAX_TRANSACTION_ARGS, SizeLimits};
 use model::operation::TopicKind;
 use model::request::Request;
 use model::transaction::{Reply, Scope, Transaction, put_single};
