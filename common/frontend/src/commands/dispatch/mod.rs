@@ -52,7 +52,6 @@ use model::limits::{MAX_COMMANDS, MAX_TRANSACTION_ARGS, SizeLimits};
 use model::operation::TopicKind;
 use model::request::Request;
 use model::transaction::{Reply, Scope, Transaction, put_single};
-use model::version::NEWEST;
 use protocol::Parsed;
 use protocol::resp::encode::local_reply;
 use protocol::resp::parse::Command;
@@ -362,7 +361,7 @@ impl Dispatcher {
 
     /// Returns the maximum size of a transaction, in bytes.
     fn max_transaction_bytes(&self) -> usize {
-        SizeLimits::new(self.max_value_bytes.unwrap_or(0), NEWEST).transaction
+        SizeLimits::new(self.max_value_bytes.unwrap_or(0)).transaction
     }
 
     fn too_large_error(&self) -> Reply {
