@@ -105,9 +105,9 @@ pub use devices::{
     BackupStore, CheckpointStore, ClientPort, CpuUsage, DataDirMetadata, Devices, Leader, Links,
     LoadBalancers, LogStore, Monitor, Peers, SnapshotStore, Threads,
 };
-pub use disk::log::RETRY_LOG_AFTER;
 pub use disk::snapshots::{CHUNK_BYTES, Chunk, ChunkReadError, ReceivedSnapshot};
 pub use disk::space::{DiskSpace, RESERVE_BYTES};
+pub use disk::write_errors::RETRY_LOG_AFTER;
 pub use input::{Input, WriteOutcome};
 pub use network::leader_watch::{DIAL_TIMEOUT, DialOutcome, Watch};
 pub use shutdown::{ExitReason, NeedsRestart};
