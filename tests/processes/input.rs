@@ -188,7 +188,7 @@ fn client_reports_input_that_it_may_misinterpret() {
     for (names, line, value, warning) in [
         ("shell txn", r#"redis set k "a \"b\"""#, r#"a "b""#, ""),
         ("shell txn", r"redis set k 'C:\new'", r"C:\new", ""),
-        ("txn", r#"redis set k {"a":1}"#, r#"{"a":1}"#, ""),
+        ("shell txn", r#"redis set k "a\x41""#, "aA", ""),
         ("shell txn", r#"set -- k "a b""#, r#""a b""#, ""),
         ("shell txn", "SET -- k mine NX", "mine NX", ""),
         ("shell", "APPEND k er", "older", "they create no key"),
@@ -206,7 +206,7 @@ fn client_reports_input_that_it_may_misinterpret() {
         ("shell txn", r#"set k "a b""#, "quotes would be part"),
         ("shell", "DECR k", "stops at 0"),
         ("shell", "TOUCH k 60", "sets an expiry time"),
-        ("txn", r#"redis set k "C:\new""#, "these backslashes"),
+        ("shell txn", r#"redis set k {"a":1}"#, "quotes are unbalanced"),
         ("txn", "if value k \"0\"\nelse set k 1", "quotes would be part"),
     ] {
         for name in names.split(' ') {

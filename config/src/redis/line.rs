@@ -2,7 +2,6 @@
 //! Error messages never echo a value, because it may be a password.
 
 use model::settings::directives::{self, Directive, Effect, Syntax};
-use protocol::resp::split_words;
 
 use crate::error::{Error, Result, closest_match};
 
@@ -162,10 +161,8 @@ impl Line {
 }
 
 fn split_arguments(line: &[u8]) -> std::result::Result<Vec<String>, &'static str> {
-    let mut line = line.to_vec();
-    let mut ranges = Vec::new();
-    split_words(&mut line, &mut ranges).ok_or("its quotes are unbalanced")?;
-    let words = ranges.into_iter().map(|range| String::from_utf8(line[range].to_vec()).ok());
+    let words =
+        protocol::resp::split_arguments(line)?.into_iter().map(|it| String::from_utf8(it).ok());
     words.collect::<Option<_>>().ok_or("it is not UTF-8: save the file as UTF-8")
 }
 

@@ -11,6 +11,7 @@ use client_core::api::transaction::{
     Condition, Done, Found, Op, Output, Reply, Transaction, TransactionError,
 };
 use model::limits::MAX_ITEM_BYTES;
+use protocol::resp::split_arguments;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 use tokio::runtime::Runtime;
@@ -166,10 +167,6 @@ const OPERATION_HELP: &str = "an operation is get, gets, set, delete, touch, ttl
 const LITERAL_QUOTES: &str = "in a condition, quotes would be part of the key or value: leave them \
     out, or write -- before the key to keep them";
 
-const AMBIGUOUS_QUOTING: &str = "redis-cli would interpret these backslashes or inner quotes, but a \
-    transaction would keep them: put the argument in single quotes to keep them, or else use MULTI \
-    in the shell";
-
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Branch {
     Then,
@@ -250,7 +247,7 @@ impl Parser {
         let text = with_lower_case_command(text);
         let operations = match split_word(&text) {
             (b"redis", command) => {
-                vec![(Op::command(split_redis_args(command)?), Label::new(Verb::Redis, Vec::new()))]
+                vec![(Op::command(split_arguments(command)?), Label::new(Verb::Redis, Vec::new()))]
             }
             (b"get" | b"gets" | b"set" | b"delete" | b"touch" | b"ttl" | b"incr" | b"decr", _) => {
                 line::ambiguity(&text).map_or(Ok(()), Err)?;
@@ -345,41 +342,6 @@ fn set_operation(args: &StoreArgs, executor: &mut Executor<'_, '_>) -> Result<Op
 fn incr_operation(args: &NumberArgs, sign: i64) -> Result<Op, String> {
     let delta = i64::try_from(args.delta).map_err(|_| format!("N must be at most {}", i64::MAX))?;
     Ok(Op::incr(bytes(&args.key), sign * delta))
-}
-
-/// Splits a Redis command into arguments. This first tries [`split_without_escapes`], because
-/// existing scripts rely on its rules, and fails if `client shell` would split the text
-/// differently. If only the shell's rules can split the text, they apply.
-fn split_redis_args(text: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
-    let in_shell = line::split_quoted_args(text);
-    let Some(words) = split_without_escapes(text) else { return in_shell };
-    if in_shell.is_ok_and(|other| other != words) {
-        return Err(AMBIGUOUS_QUOTING);
-    }
-    Ok(words.into_iter().map(<[u8]>::to_vec).collect())
-}
-
-/// Splits arguments without interpreting escapes. An argument in single or double quotes may
-/// contain spaces or be empty. Returns `None` if the quotes are malformed.
-fn split_without_escapes(mut text: &[u8]) -> Option<Vec<&[u8]>> {
-    let mut words = Vec::new();
-    while let [first, inner @ ..] = text {
-        let (word, rest) = match first {
-            b'"' | b'\'' => {
-                let end = memchr::memchr(*first, inner)?;
-                let word = &inner[..end];
-                let rest = &inner[end + 1..];
-                if rest.first().is_some_and(|next| !next.is_ascii_whitespace()) {
-                    return None;
-                }
-                (word, rest.trim_ascii_start())
-            }
-            _ => split_word(text),
-        };
-        words.push(word);
-        text = rest;
-    }
-    Some(words)
 }
 
 // Printing the results of `client txn`. Each result gets one line, in the same format as the

@@ -10,13 +10,24 @@
 
 use std::ops::Range;
 
+/// Splits a line of text into its arguments, as Redis does for commands and for its configuration.
+///
+/// # Errors
+/// Fails if a quote is not closed, or closes in the middle of an argument.
+pub fn split_arguments(line: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
+    let (mut line, mut words) = (line.to_vec(), Vec::new());
+    split(&mut line, &mut words)
+        .ok_or("its quotes are unbalanced: close each one at the end of an argument")?;
+    Ok(words.into_iter().map(|word| line[word].to_vec()).collect())
+}
+
 /// Splits `line` and appends the range of each word to `words`. Words are unquoted in place, which
 /// works because the quoted form is never shorter. Returns `None` if the quotes are unbalanced.
-pub fn split(line: &mut [u8], words: &mut Vec<Range<usize>>) -> Option<()> {
+pub(super) fn split(line: &mut [u8], words: &mut Vec<Range<usize>>) -> Option<()> {
     let mut at = 0;
     while let Some(blanks) = line[at..].iter().position(|byte| !is_blank(*byte)) {
         let start = at + blanks;
-        let is_end = |byte: &u8| b" \r\t\"'".contains(byte);
+        let is_end = |byte: &u8| b" \n\r\t\"'".contains(byte);
         at = line[start..].iter().position(is_end).map_or(line.len(), |plain| start + plain);
 
         // Unquote any quoted part. `at` is the read position and `end` is the write position.
@@ -44,7 +55,7 @@ fn is_blank(byte: u8) -> bool {
 
 /// Decodes one byte or escape sequence from the start of the quoted `text`, which must not be
 /// empty. Returns the byte and the number of bytes consumed.
-pub fn quoted_byte(text: &[u8], quote: u8) -> (u8, usize) {
+fn quoted_byte(text: &[u8], quote: u8) -> (u8, usize) {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     if let (b'"', [b'\\', b'x', high, low, ..]) = (quote, text)
         && let Some((high, low)) = digit(high).zip(digit(low))

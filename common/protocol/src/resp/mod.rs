@@ -34,7 +34,7 @@ mod xread;
 pub use cluster::{ShardHealth, Topology};
 pub use detect::{ARRAY, is_resp};
 pub use dropped::rewrite_dropped_execs;
-pub use inline::{quoted_byte, split as split_words};
+pub use inline::split_arguments;
 pub use naming::{Naming, NodeName};
 pub use refused::{RefusedReplies, are_writes_refused, has_failure, replace_tryagain_with_err};
 pub use scan::Popped;

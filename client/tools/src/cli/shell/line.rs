@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use base::os::terminal::escaped;
 use clap::Parser;
-use protocol::resp::quoted_byte;
+use protocol::resp::split_arguments;
 
 use crate::cli::request::Request;
 
@@ -115,7 +115,7 @@ pub(super) fn is_redis_set(line: &[u8]) -> bool {
         return false;
     }
     let plain = || line.split(is_blank).filter(|it| !it.is_empty()).map(<[u8]>::to_vec).collect();
-    let words = split_quoted_args(line).unwrap_or_else(|_| plain());
+    let words = split_arguments(line).unwrap_or_else(|_| plain());
     has_set_options(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())
 }
 
@@ -214,53 +214,8 @@ fn is_value_option(word: &[u8]) -> bool {
     word.split(|byte| *byte == b'=').next().is_some_and(|name| VALUE_OPTIONS.contains(&name))
 }
 
-// Quoted arguments, as `redis-cli` parses and prints them.
-//
-// Both `"a b"` and `'a b'` are a single argument. Double quotes support the escapes `\n`, `\r`,
-// `\t`, `\b`, `\a`, `\x41`, `\"` and `\\`. In single quotes, the only escape is `\'`.
-
-/// Splits a Redis command into arguments.
-pub(in crate::cli) fn split_quoted_args(mut line: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
-    let mut words = Vec::new();
-    while let rest @ [_, ..] = line.trim_ascii_start() {
-        let is_end = |byte: &u8| byte.is_ascii_whitespace() || matches!(byte, b'"' | b'\'');
-        let (plain, rest) = rest.split_at(rest.iter().position(is_end).unwrap_or(rest.len()));
-        let mut word = plain.to_vec();
-        line = match rest {
-            [quote @ (b'"' | b'\''), inner @ ..] => take_quoted(inner, *quote, &mut word)?,
-            _ => rest,
-        };
-        words.push(word);
-    }
-    Ok(words)
-}
-
-/// Appends the bytes before the closing quote to `word`, and returns the text after that quote.
-fn take_quoted<'a>(
-    mut text: &'a [u8],
-    quote: u8,
-    word: &mut Vec<u8>,
-) -> Result<&'a [u8], &'static str> {
-    loop {
-        let (byte, read) = match text {
-            [] => return Err("a quote is not closed"),
-            [end, rest @ ..] if *end == quote => {
-                let ends_word = rest.first().is_none_or(u8::is_ascii_whitespace);
-                return if ends_word {
-                    Ok(rest)
-                } else {
-                    Err("a closing quote must be at the end of an argument")
-                };
-            }
-            _ => quoted_byte(text, quote),
-        };
-        word.push(byte);
-        text = &text[read..];
-    }
-}
-
 /// Quotes `bytes` as a single argument that is safe to show on a terminal and that
-/// [`split_quoted_args`] can parse back.
+/// [`split_arguments`] can parse back.
 pub(super) fn quoted(bytes: &[u8]) -> String {
     let mut text = String::from('"');
     for chunk in bytes.utf8_chunks() {
@@ -356,9 +311,9 @@ mod tests {
     fn quotes_join_words_and_hold_escapes() {
         let line = br#" a  "b c" '' 'd\'\n' e"\x41\x4\"\n" "#;
         let wanted: [&[u8]; 5] = [b"a", b"b c", b"", br"d'\n", b"eAx4\"\n"];
-        assert_eq!(split_quoted_args(line).unwrap(), wanted);
+        assert_eq!(split_arguments(line).unwrap(), wanted);
         for wrong in [r#"a "b"#, r#""a"b"#, r"'a\'", r#""a\"#] {
-            assert!(split_quoted_args(wrong.as_bytes()).is_err(), "{wrong}");
+            assert!(split_arguments(wrong.as_bytes()).is_err(), "{wrong}");
         }
     }
 
@@ -370,6 +325,6 @@ mod tests {
         );
         let all: Vec<u8> = (0..=u8::MAX).collect();
         assert!(!quoted(&all).contains(char::is_control));
-        assert_eq!(split_quoted_args(quoted(&all).as_bytes()).unwrap(), [all]);
+        assert_eq!(split_arguments(quoted(&all).as_bytes()).unwrap(), [all]);
     }
 }

@@ -15,9 +15,10 @@ use clap::CommandFactory;
 use clap::error::{ContextKind, ContextValue};
 use client_core::api::transaction::{Op, Output, Reply, Transaction, TransactionError};
 use model::commands::{Spec, database};
+use protocol::resp::split_arguments;
 use serde_json::json;
 
-use super::line::{Line, is_redis_set, quoted, split_quoted_args, split_word};
+use super::line::{Line, is_redis_set, quoted, split_word};
 use crate::cli::commands::Executor;
 use crate::cli::database::Database;
 use crate::cli::exit::{REFUSED, SUCCESS, Stop};
@@ -146,7 +147,7 @@ impl Session {
         command: &[u8],
         executor: &mut Executor<'_, '_>,
     ) -> Result<u8, Stop> {
-        let words = split_quoted_args(command).and_then(|words| match words.is_empty() {
+        let words = split_arguments(command).and_then(|words| match words.is_empty() {
             true => Err("`redis` needs a command after it"),
             false => Ok(words),
         });

@@ -19,7 +19,7 @@ use base::input::text_file;
 use base::os::files::parent_dir;
 use model::commands::replication::OwnedArgs;
 use model::limits::MAX_STRING_BYTES;
-use protocol::resp::split_words;
+use protocol::resp::split_arguments;
 
 /// The name of the missing file or the unknown command in a guard (see [`guard_contents`]). It is
 /// worded as advice, because Redis prints it in its error message.
@@ -40,7 +40,7 @@ pub(super) fn read_manifest(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut last_number = 0;
     ensure!(!text.trim_ascii().is_empty(), "{} is empty", manifest.display());
     for (number, line) in (1_u32..).zip(text.split(|byte| *byte == b'\n')) {
-        let mut line = line.trim_ascii().to_vec();
+        let line = line.trim_ascii();
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
@@ -48,9 +48,8 @@ pub(super) fn read_manifest(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
 
         // A line consists of pairs of a field name and a value. If a name is repeated, the last
         // value counts.
-        let mut ranges = Vec::new();
-        split_words(&mut line, &mut ranges).with_context(malformed)?;
-        let tokens = Vec::from_iter(ranges.into_iter().map(|range| &line[range]));
+        let words = split_arguments(line).ok().with_context(malformed)?;
+        let tokens = Vec::from_iter(words.iter().map(Vec::as_slice));
         let value = |name: &[u8]| {
             tokens
                 .as_chunks::<2>()
