@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use base::os::handover;
 use base::os::sockets::Sockets;
 use base::os::sync::locked;
+use base::os::time::wait_until;
 use frontend::Direct;
 use storage::replay::ReplayedState;
 use tokio::runtime::Handle;
@@ -164,9 +165,6 @@ impl Placement {
 /// node. If the node failed before it could close its endpoint, the tasks of its links hold the
 /// socket for a moment longer.
 fn await_release(udp: SocketAddr) {
-    let until = Instant::now() + RELEASE_TIMEOUT;
     let is_taken = || UdpSocket::bind(udp).is_err_and(|it| it.kind() == ErrorKind::AddrInUse);
-    while is_taken() && Instant::now() < until {
-        std::thread::sleep(POLL_INTERVAL);
-    }
+    wait_until(RELEASE_TIMEOUT, POLL_INTERVAL, || !is_taken());
 }

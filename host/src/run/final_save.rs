@@ -1,8 +1,9 @@
 //! The last step of a host's process, which writes Redis's files. A stop that exits with status 0
 //! must not have skipped them silently.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use base::os::time::wait_until;
 use tools::backup::redis_files::{Layout, Ledger};
 
 use crate::data_dir::DataDir;
@@ -44,17 +45,13 @@ fn wait_for_server(data_dir: &DataDir) -> CommandResult {
     if server.running_pid().is_some() {
         complain!("store: waiting for {} to stop, before Redis's files are written", server.name);
     }
-    let deadline = Instant::now() + SLOW_STOP_TIMEOUT;
-    while server.running_pid().is_some() {
-        if Instant::now() > deadline {
-            let command = format!("store down --dir {}", suggestions::quoted_path(data_dir.dir()));
-            return Err(Failure::refused(format!(
-                "Redis's files are not written, because {} did not stop. Check its disk, and then \
-                 run `{command}` to write them",
-                server.name
-            )));
-        }
-        std::thread::sleep(POLL_INTERVAL);
+    if !wait_until(SLOW_STOP_TIMEOUT, POLL_INTERVAL, || server.running_pid().is_none()) {
+        let command = format!("store down --dir {}", suggestions::quoted_path(data_dir.dir()));
+        return Err(Failure::refused(format!(
+            "Redis's files are not written, because {} did not stop. Check its disk, and then \
+             run `{command}` to write them",
+            server.name
+        )));
     }
     Ok(())
 }

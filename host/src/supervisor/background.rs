@@ -9,6 +9,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use base::os::time::wait_until;
 use server::config::StartupStep;
 
 use super::stop;
@@ -136,10 +137,7 @@ impl Background {
         // This cannot fail for lack of permission, because this user started the process.
         let _ = stop::terminate(&self.node, self.pid);
         let Some(child) = &mut self.child else { return self.await_hosted_end() };
-        let until = Instant::now() + KILL_AFTER;
-        while matches!(child.try_wait(), Ok(None)) && Instant::now() < until {
-            std::thread::sleep(stop::POLL_INTERVAL);
-        }
+        wait_until(KILL_AFTER, stop::POLL_INTERVAL, || !matches!(child.try_wait(), Ok(None)));
         // Both calls are harmless if the process has already exited.
         let _ = child.kill();
         let _ = child.wait();

@@ -13,11 +13,12 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use base::os::sync::locked;
 use base::os::systemd;
+use base::os::time::wait_until;
 use config::options::{JOIN, LOG_FORMAT, MEMORY_ONLY};
 use config::values::LogFormat;
 use config::{Config, HostConfig, NodeKind};
@@ -125,10 +126,7 @@ impl Foreground {
         systemd::stopping();
         // Load balancers need the servers to answer their last requests.
         self.stop_nodes([NodeKind::LoadBalancer, NodeKind::Server]);
-        let until = Instant::now() + LOG_DRAIN_TIMEOUT;
-        while self.has_lifelines() && Instant::now() < until {
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        wait_until(LOG_DRAIN_TIMEOUT, POLL_INTERVAL, || !self.has_lifelines());
         systemd::flush();
         writer::flush();
         outcome
@@ -324,13 +322,9 @@ fn running(nodes: &[Node]) -> impl Iterator<Item = Node> {
 /// Waits until `running` returns no nodes, calling `nudge` on the remaining ones at each poll.
 /// Returns `false` on timeout.
 fn wait_until_stopped(running: impl Fn() -> Vec<Node>, nudge: impl Fn(&Node)) -> bool {
-    let until = Instant::now() + STOP_TIMEOUT;
-    loop {
+    wait_until(STOP_TIMEOUT, POLL_INTERVAL, || {
         let running = running();
-        if running.is_empty() || Instant::now() > until {
-            return running.is_empty();
-        }
         running.iter().for_each(&nudge);
-        std::thread::sleep(POLL_INTERVAL);
-    }
+        running.is_empty()
+    })
 }

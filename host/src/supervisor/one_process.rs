@@ -4,11 +4,12 @@
 
 use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use base::os::folder_lock::NodeLock;
 use base::os::sync::locked;
+use base::os::time::wait_until;
 use config::{Config, NodeKind};
 use frontend::Direct;
 use tokio::runtime::{Builder, Handle};
@@ -140,15 +141,11 @@ impl OneProcess {
 pub fn upgrade(data_dir: &DataDir) -> CommandResult {
     let program = program::own_path_for_others().context("cannot find this program's own file")?;
     lifeline::send_request(data_dir.dir(), &Greeting::Become(program.into()));
-    let until = Instant::now() + UPGRADE_TIMEOUT;
-    while !lifeline::is_responsive(data_dir.dir()) {
-        if Instant::now() > until {
-            return Err(Failure::unreachable(
-                "the redis-server process did not start: check its output for the reason, \
-                     then start it again",
-            ));
-        }
-        std::thread::sleep(POLL_INTERVAL);
+    if !wait_until(UPGRADE_TIMEOUT, POLL_INTERVAL, || lifeline::is_responsive(data_dir.dir())) {
+        return Err(Failure::unreachable(
+            "the redis-server process did not start: check its output for the reason, \
+                 then start it again",
+        ));
     }
     Ok(())
 }

@@ -19,6 +19,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use base::os::sockets::Sockets;
+use base::os::time::wait_until;
 use cluster::control::{MemberInfo, MemberRecord};
 use cluster::ids::{ClusterId, FolderId, ServerId};
 use server::config::{FixedCluster, ServerConfig, StartupStep};
@@ -235,12 +236,8 @@ impl Drop for Trio {
     }
 }
 
-fn eventually(what: &str, mut look: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !look() {
-        assert!(began.elapsed() < TIMEOUT, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+fn eventually(what: &str, look: impl FnMut() -> bool) {
+    assert!(wait_until(TIMEOUT, Duration::from_millis(10), look), "not in time: {what}");
 }
 
 /// One connection of a client.

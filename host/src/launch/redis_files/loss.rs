@@ -8,8 +8,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use base::os::time::wait_until;
 use lb::cluster::bootstrap::BOOTSTRAP_WAIT;
 use lb::cluster::saved_state::{self, SavedState};
 use storage::identity::{ServerDir, ServerDirError};
@@ -71,21 +72,10 @@ pub(super) fn is_server_lost(data_dir: &DataDir) -> bool {
 /// has just started. Waiting is the only way to find out, because a server that was added elsewhere
 /// by `store addsrv` leaves no trace in the load balancer's files.
 pub(crate) fn has_other_servers(data_dir: &DataDir) -> bool {
-    wait_until(2 * BOOTSTRAP_WAIT, || {
+    wait_until(2 * BOOTSTRAP_WAIT, POLL_INTERVAL, || {
         let status = Cluster::from_data_dir(data_dir).ok().and_then(|it| it.status().ok());
         status.is_some_and(|it| it.servers.values().any(|server| server.said.is_some()))
     })
-}
-
-fn wait_until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
-    let deadline = Instant::now() + timeout;
-    while !condition() {
-        if Instant::now() > deadline {
-            return false;
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    true
 }
 
 /// Returns the server of a single host. If its settings or its entire directory are lost, it gets
@@ -132,7 +122,7 @@ pub(crate) fn refuse_lost_directory(data_dir: &DataDir) -> CommandResult {
         let members = Vec::from_iter(servers.filter(|it| it.id.is_some()));
         members.len() > 1 || members.iter().any(|it| it.state.is_live())
     };
-    if wait_until(2 * BOOTSTRAP_WAIT, has_other_members) {
+    if wait_until(2 * BOOTSTRAP_WAIT, POLL_INTERVAL, has_other_members) {
         return Ok(());
     }
     let (server, _) = lone_server(data_dir)?;
@@ -225,7 +215,7 @@ fn readable_part(data_dir: &DataDir, server: &Node) -> Option<(u64, String)> {
     if !has_server_data(&server.dir) {
         return None;
     }
-    wait_until(UNLOCK_TIMEOUT, || server.running_pid().is_none());
+    wait_until(UNLOCK_TIMEOUT, POLL_INTERVAL, || server.running_pid().is_none());
     if let Some(survivor) = Survivor::open(&server.dir).ok().filter(Survivor::has_caught_up) {
         let dir = suggestions::quoted_path(&server.dir);
         let advice = format!("run `store recover {dir}` to keep what is readable of its own files");

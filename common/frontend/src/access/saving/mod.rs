@@ -19,6 +19,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use base::os::sync::locked;
+use base::os::time::wait_until;
 use cluster::control::{FileChange, OrderOutcome, Save};
 use model::commands::acl::{Password, User};
 use model::limits::REQUEST_DEADLINE;
@@ -110,10 +111,7 @@ impl Access {
 
         // Wait until the cluster's settings record this save. The files are already written, so a
         // timeout is not an error.
-        let until = Instant::now() + REQUEST_DEADLINE;
-        while self.settings().get(SAVED) < Some(id) && Instant::now() < until {
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        wait_until(REQUEST_DEADLINE, POLL_INTERVAL, || self.settings().get(SAVED) >= Some(id));
         Ok(())
     }
 
