@@ -63,9 +63,8 @@ impl ConfigFile {
                 file.error(1, "it is larger than 1 MiB, so it cannot be a configuration file")
             );
         }
-        // Comments may use any encoding, so decode lossily. Values that are not UTF-8 are rejected
-        // later, when they are converted to command-line form.
-        let text = String::from_utf8_lossy(&text_file::decode(&bytes)).into_owned();
+        let text = text_file::decode(&bytes)
+            .map_err(|error| Error(format!("{}: {error}", path.display())))?;
         let top = DeTable::parse(&text).map_err(|error| {
             let line = line_at(&text, error.span().map_or(0, |span| span.start));
             let advice = "write each option like heartbeat = \"50ms\", with strings in quotes";
@@ -168,9 +167,6 @@ fn to_argument(
     delimiter: Option<char>,
 ) -> std::result::Result<String, &'static str> {
     match (value, delimiter) {
-        (DeValue::String(text), _) if text.contains(char::REPLACEMENT_CHARACTER) => {
-            Err("has bytes that are not UTF-8: save the file as UTF-8")
-        }
         (DeValue::String(text), _) => Ok(text.to_string()),
         (DeValue::Integer(number), _) => {
             match i128::from_str_radix(number.as_str(), number.radix()) {

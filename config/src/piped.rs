@@ -45,12 +45,12 @@ pub(crate) fn read(path: &Path, inherited: Option<&OsStr>) -> io::Result<OsStrin
             {
                 return Err(too_long());
             }
-            text_file::decode(&bytes)
+            text_file::decode(&bytes)?
         }
         None => text_file::read_decoded(path)?,
     };
     let mut kept = Vec::new();
-    for line in text.split(|byte| *byte == b'\n') {
+    for line in text.split('\n').map(str::as_bytes) {
         if !line.trim_ascii_start().starts_with(b"#") {
             kept.extend(line);
         }

@@ -54,7 +54,7 @@ impl Directives {
             let path = std::path::absolute(self.path(file.value()))
                 .map_err(|it| file.error(&it.to_string()))?;
             let text = text_file::read_decoded(&path).map_err(|it| file.error(&it.to_string()))?;
-            users = parse_file(&text, all_channels)
+            users = parse_file(text.as_bytes(), all_channels)
                 .map_err(|why| file.error(&format!("{}, {why}", path.display())))?;
             values.insert("aclfile", path.display().to_string());
         }

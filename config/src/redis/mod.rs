@@ -171,7 +171,7 @@ impl Directives {
 
     fn read_file(&mut self, path: &Path, depth: usize) -> Result {
         let text = text_file::read_decoded(path).map_err(|it| unreadable_file_error(path, &it))?;
-        self.add_text(path, &text, depth)
+        self.add_text(path, text.as_bytes(), depth)
     }
 
     fn add_text(&mut self, path: &Path, text: &[u8], depth: usize) -> Result {
@@ -252,7 +252,6 @@ fn unreadable_file_error(path: &Path, error: &std::io::Error) -> Error {
 /// Returns whether the file given by `--config` is a redis.conf. The extension is not enough,
 /// because the TOML file may also be named `*.conf`.
 pub(crate) fn is_redis_conf(path: &Path) -> bool {
-    let is_toml = |bytes: &[u8]| toml::de::DeTable::parse(&String::from_utf8_lossy(bytes)).is_ok();
     path.extension().is_some_and(|extension| extension == "conf")
-        && text_file::read_decoded(path).is_ok_and(|bytes| !is_toml(&bytes))
+        && text_file::read_decoded(path).is_ok_and(|text| toml::de::DeTable::parse(&text).is_err())
 }

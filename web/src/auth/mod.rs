@@ -70,7 +70,7 @@ impl Token {
         let file = self.file.display();
         let text = base::input::text_file::read_decoded(&self.file)
             .map_err(|error| io::Error::new(error.kind(), format!("{file}: {error}")))?;
-        let token = text.trim_ascii();
+        let token = text.trim_ascii().as_bytes();
         if token.len() < MIN_TOKEN_BYTES || !token.iter().all(u8::is_ascii_graphic) {
             return Err(io::Error::other(format!(
                 "{file}: a token is one line of at least {MIN_TOKEN_BYTES} letters and digits; `openssl \

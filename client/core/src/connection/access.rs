@@ -446,8 +446,8 @@ impl User {
 
     /// Reads the first user in the file.
     fn read(path: &Path) -> Result<Self, FileError> {
-        let text = String::from_utf8(text_file::decode(&text_file::read(path)?))
-            .map_err(|_| FileError::new(path, "it is not text: save it as UTF-8"))?;
+        let text = text_file::read_decoded(path)
+            .map_err(|error| FileError::new(path, error.to_string()))?;
         let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().starts_with('#'));
         let (number, line, user) = lines
             .find_map(|(number, line)| Some((number, line, User::parse_line(line.trim())?)))

@@ -103,10 +103,13 @@ impl PkiFile {
             Ok(false) => error.with_advice("correct the path, or put the PEM file there"),
             _ => error,
         })?;
+        let text = match text_file::decode(&bytes) {
+            Ok(text) => text,
+            Err(_) if bytes.first() == Some(&SEQUENCE) => String::new(),
+            Err(error) => return Err(FileError::new(path, format!("it is not DER, and {error}"))),
+        };
         // PEM is often indented, or concatenated with `cat` from files that lack a final newline.
-        let text = String::from_utf8_lossy(&text_file::decode(&bytes))
-            .replace('\u{feff}', "")
-            .replace("----------BEGIN", "-----\n-----BEGIN");
+        let text = text.replace('\u{feff}', "").replace("----------BEGIN", "-----\n-----BEGIN");
         let text = text.lines().map(str::trim).collect::<Vec<_>>().join("\n") + "\n";
         Ok(PkiFile { path: path.to_owned(), bytes, text: text.into_bytes() })
     }

@@ -115,12 +115,8 @@ pub enum ConfigError {
 impl ClusterFile {
     /// Reads and validates a file in either format.
     pub fn load(path: &Path) -> Result<ClusterFile, ConfigError> {
-        let bytes = text_file::read_decoded(path)
+        let text = text_file::read_decoded(path)
             .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-        let text = String::from_utf8(bytes).map_err(|error| ConfigError::Read {
-            path: path.to_owned(),
-            source: io::Error::new(io::ErrorKind::InvalidData, error.utf8_error()),
-        })?;
         Self::parse(path, &text)
     }
 
@@ -714,6 +710,6 @@ mod tests {
         assert_eq!(ClusterFile::load(&path).expect("valid, with a mark"), file);
         std::fs::write(&path, b"{\"\xff\"}").expect("written");
         let error = ClusterFile::load(&path).expect_err("not text").to_string();
-        assert!(error.contains("invalid utf-8"), "{error}");
+        assert!(error.contains("save it as UTF-8"), "{error}");
     }
 }

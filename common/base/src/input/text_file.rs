@@ -1,16 +1,17 @@
 //! Reads files that people write, such as user lists, certificates, keys and configurations.
 //!
-//! Editors and shells save such files in various encodings and with various line endings, which
-//! this module normalizes. [`read`] and [`decode`] handle a small file all at once, and [`Lines`]
-//! streams a file of any length.
+//! A file is UTF-8, or UTF-16 with a byte order mark, and may have any kind of line ending.
+//! [`read_decoded`] and [`decode`] handle a small file all at once, and [`Lines`] streams a file of
+//! any length.
 
 use std::fs::File;
 use std::io::{self, BufRead, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
-/// The byte order mark in UTF-8. In files concatenated with `cat`, it also appears at the start of
-/// later lines.
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
+
+/// In files concatenated with `cat`, the byte order mark also appears at the start of later lines.
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The maximum file size. Only certificate revocation lists come close to it.
 const MAX_BYTES: u64 = 64 * 1024 * 1024;
@@ -46,9 +47,9 @@ pub fn read(path: &Path) -> Result<Vec<u8>, FileError> {
 /// Reads an entire file and [decodes](decode) it.
 ///
 /// # Errors
-/// Fails in the same cases as [`read`], but the error does not include the path.
-pub fn read_decoded(path: &Path) -> io::Result<Vec<u8>> {
-    bytes_of(path).map(|bytes| decode(&bytes))
+/// Fails in the same cases as [`read`] and [`decode`]. The error does not include the path.
+pub fn read_decoded(path: &Path) -> io::Result<String> {
+    decode(&bytes_of(path)?)
 }
 
 fn bytes_of(path: &Path) -> io::Result<Vec<u8>> {
@@ -60,77 +61,27 @@ fn bytes_of(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Normalizes a file's contents by removing byte order marks and converting all line endings to
-/// `\n`. UTF-16 and UTF-32 are converted to UTF-8, and all other bytes are left unchanged.
-pub fn decode(bytes: &[u8]) -> Vec<u8> {
-    let mut text = Vec::with_capacity(bytes.len());
-    Encoding::of(bytes).decode(bytes, true, &mut text);
-    let mut plain = Vec::with_capacity(text.len());
-    let mut is_after_cr = false;
-    for line in text.split_inclusive(|byte| matches!(byte, b'\r' | b'\n')) {
-        if !(is_after_cr && line == b"\n") {
-            let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
-            plain.extend(line.iter().map(|byte| if *byte == b'\r' { b'\n' } else { *byte }));
-        }
-        is_after_cr = line.ends_with(b"\r");
+/// Decodes a file's contents, removes byte order marks, and converts all line endings to `\n`.
+///
+/// # Errors
+/// Fails with [`ErrorKind::InvalidData`] if the contents are not in a supported encoding.
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    if is_malformed || starts_with_padding(&text) {
+        return Err(not_utf8());
     }
-    plain
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    Ok(text.split_inclusive('\n').map(|line| line.trim_prefix(BYTE_ORDER_MARK)).collect())
 }
 
-/// The character encoding of a file.
-#[derive(Clone, Copy)]
-enum Encoding {
-    /// UTF-8 or any other byte-based encoding.
-    Bytes,
-    Utf16(fn([u8; 2]) -> u16),
-    Utf32(fn([u8; 4]) -> u32),
+/// Returns whether one of the first two bytes is zero. UTF-32, and UTF-16 without a byte order
+/// mark, may decode without an error, but their padding then remains in the text.
+fn starts_with_padding(text: &str) -> bool {
+    text.bytes().take(2).any(|byte| byte == 0)
 }
 
-impl Encoding {
-    /// The number of bytes that [`of`](Self::of) looks at.
-    const DETECTION_BYTES: usize = 4;
-
-    /// Detects the encoding from a byte order mark. Without one, UTF-16 is recognized if the text
-    /// starts with two Latin characters, because each of them includes a zero byte.
-    fn of(beginning: &[u8]) -> Self {
-        match beginning {
-            [0xff, 0xfe, 0, 0, ..] => Encoding::Utf32(u32::from_le_bytes),
-            [0, 0, 0xfe, 0xff, ..] => Encoding::Utf32(u32::from_be_bytes),
-            [0xff, 0xfe, ..] | [1..=0xff, 0, 1..=0xff, 0, ..] => {
-                Encoding::Utf16(u16::from_le_bytes)
-            }
-            [0xfe, 0xff, ..] | [0, 1..=0xff, 0, 1..=0xff, ..] => {
-                Encoding::Utf16(u16::from_be_bytes)
-            }
-            _ => Encoding::Bytes,
-        }
-    }
-
-    /// Appends `bytes` to `text` as UTF-8, and returns the number of bytes consumed. An incomplete
-    /// character at the end is left for the next call, unless `is_end` is set.
-    fn decode(self, bytes: &[u8], is_end: bool, text: &mut Vec<u8>) -> usize {
-        let (decoded, used): (String, _) = match self {
-            Encoding::Bytes => {
-                text.extend_from_slice(bytes);
-                return bytes.len();
-            }
-            Encoding::Utf16(unit) => {
-                let mut units: Vec<_> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-
-                // Leave a trailing high surrogate for the next call, which will have its partner.
-                units.pop_if(|last| !is_end && (0xd800..0xdc00).contains(last));
-                (String::from_utf16_lossy(&units), units.len() * 2)
-            }
-            Encoding::Utf32(unit) => {
-                let units = bytes.as_chunks().0;
-                let character =
-                    |at| char::from_u32(unit(at)).unwrap_or(char::REPLACEMENT_CHARACTER);
-                (units.iter().copied().map(character).collect(), units.len() * 4)
-            }
-        };
-        text.extend_from_slice(decoded.as_bytes());
-        used
-    }
+fn not_utf8() -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, "it is not UTF-8 text: save it as UTF-8")
 }
 
 /// Reads lines incrementally and normalizes them like [`decode`], with two differences:
@@ -141,12 +92,11 @@ impl Encoding {
 pub struct Lines<R> {
     input: R,
     max_bytes: usize,
-    /// `None` until the first bytes have been read.
-    encoding: Option<Encoding>,
-    /// Bytes that have not been decoded yet: the start of the input, or an incomplete character.
-    raw: Vec<u8>,
+    decoder: Decoder,
+    /// The decoder's last result, or `None` once it has decoded the entire input.
+    decoded: Option<DecoderResult>,
     /// Decoded text. The next line begins at `start`.
-    text: Vec<u8>,
+    text: String,
     start: usize,
     /// Whether a lone carriage return ends a line. `None` until the first line ending has been
     /// seen.
@@ -163,9 +113,9 @@ impl<R: BufRead> Lines<R> {
         Lines {
             input,
             max_bytes,
-            encoding: None,
-            raw: Vec::new(),
-            text: Vec::new(),
+            decoder: UTF_8.new_decoder(),
+            decoded: Some(DecoderResult::InputEmpty),
+            text: String::new(),
             start: 0,
             ends_at_cr: None,
             is_after_cr: false,
@@ -182,13 +132,14 @@ impl<R: BufRead> Lines<R> {
     /// waits for more input than the line needs.
     ///
     /// # Errors
-    /// Returns any error from the input, or [`ErrorKind::FileTooLarge`] if the line is too long.
+    /// Returns any error from the input, [`ErrorKind::FileTooLarge`] if the line is too long, or
+    /// [`ErrorKind::InvalidData`] if it cannot be decoded.
     pub fn next_line(&mut self) -> io::Result<Option<&[u8]>> {
         let mut searched = 0;
         let (length, length_with_ending) = loop {
             // Skip the line feed of a CRLF whose carriage return ended the previous line.
             if self.start < self.text.len() && std::mem::take(&mut self.is_after_cr) {
-                self.start += usize::from(self.text[self.start] == b'\n');
+                self.start += usize::from(self.text[self.start..].starts_with('\n'));
             }
             let found = self.find_end(searched);
             searched = found.unwrap_or(self.text.len() - self.start);
@@ -205,15 +156,15 @@ impl<R: BufRead> Lines<R> {
         };
         let raw_line = &self.text[self.start..][..length_with_ending];
         self.start += length_with_ending;
-        self.is_after_cr = raw_line.ends_with(b"\r");
-        let line = raw_line[..length].strip_suffix(b"\r").unwrap_or(&raw_line[..length]);
-        Ok(Some(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line)))
+        self.is_after_cr = raw_line.ends_with('\r');
+        let line = raw_line[..length].trim_suffix('\r').trim_prefix(BYTE_ORDER_MARK);
+        if starts_with_padding(line) { Err(not_utf8()) } else { Ok(Some(line.as_bytes())) }
     }
 
     /// Returns the length of the next line if its ending has been read. The first `searched` bytes
     /// are known to contain no line ending.
     fn find_end(&mut self, searched: usize) -> Option<usize> {
-        let rest = &self.text[self.start + searched..];
+        let rest = &self.text.as_bytes()[self.start + searched..];
         if self.ends_at_cr.is_none() && memchr::memchr2(b'\r', b'\n', rest).is_some() {
             self.ends_at_cr = Some(!rest.contains(&b'\n'));
         }
@@ -226,27 +177,27 @@ impl<R: BufRead> Lines<R> {
 
     /// Reads and decodes the next chunk of the input. Returns `false` at the end of the input.
     fn read_more(&mut self) -> io::Result<bool> {
+        match self.decoded {
+            None => return Ok(false),
+            // The lines before the malformed bytes have been returned by now.
+            Some(DecoderResult::Malformed(..)) => return Err(not_utf8()),
+            Some(DecoderResult::InputEmpty | DecoderResult::OutputFull) => {}
+        }
         self.text.drain(..std::mem::take(&mut self.start));
-        let before = self.text.len();
-        let available = loop {
-            match self.input.fill_buf() {
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                filled => break filled?.len().min(self.max_bytes) as u64,
-            }
+        let chunk = match self.input.fill_buf() {
+            Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(true),
+            filled => filled?,
         };
-        self.position += (&mut self.input).take(available).read_to_end(&mut self.raw)? as u64;
-        let is_end = available == 0;
-
-        // Detect the encoding as soon as there are enough bytes, or earlier if waiting for more
-        // would delay a complete line.
-        if is_end || self.raw.len() >= Encoding::DETECTION_BYTES || self.raw.contains(&b'\n') {
-            self.encoding.get_or_insert_with(|| Encoding::of(&self.raw));
-        }
-        if let Some(encoding) = self.encoding {
-            let used = encoding.decode(&self.raw, is_end, &mut self.text);
-            self.raw.drain(..used);
-        }
-        Ok(!is_end || self.text.len() > before)
+        let is_end = chunk.is_empty();
+        let chunk = &chunk[..chunk.len().min(self.max_bytes)];
+        let needed = self.decoder.max_utf8_buffer_length_without_replacement(chunk.len());
+        self.text.reserve(needed.expect("a chunk is far smaller than the address space"));
+        let (result, used) =
+            self.decoder.decode_to_string_without_replacement(chunk, &mut self.text, is_end);
+        self.input.consume(used);
+        self.position += used as u64;
+        self.decoded = Some(result).filter(|it| !is_end || *it != DecoderResult::InputEmpty);
+        Ok(true)
     }
 }
 
@@ -261,13 +212,9 @@ mod tests {
         let mut forms = Vec::new();
         for text in ["\n", "\r\n", "\r"].map(|end| text.replace('\n', end)) {
             let marked = format!("\u{feff}{text}");
-            for text in [&text, &marked] {
-                forms.push(text.clone().into_bytes());
-                forms.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
-                forms.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());
-            }
-            forms.push(marked.chars().map(u32::from).flat_map(u32::to_le_bytes).collect());
-            forms.push(marked.chars().map(u32::from).flat_map(u32::to_be_bytes).collect());
+            forms.push(marked.encode_utf16().flat_map(u16::to_le_bytes).collect());
+            forms.push(marked.encode_utf16().flat_map(u16::to_be_bytes).collect());
+            forms.extend([text, marked].map(String::into_bytes));
         }
         forms.push(format!("\u{feff}{}", text.replacen('\n', "\n\u{feff}", 1)).into_bytes());
         forms
@@ -277,9 +224,28 @@ mod tests {
     fn encodings_and_line_ends_make_no_difference() {
         let text = "a:ü \n\n😀b\n";
         for saved in saved_forms(text) {
-            assert_eq!(decode(&saved), text.as_bytes(), "{saved:?}");
+            assert_eq!(decode(&saved).unwrap(), text, "{saved:?}");
         }
-        assert_eq!(decode(b"a:\xfc"), b"a:\xfc", "a password is bytes");
+    }
+
+    #[test]
+    fn other_encodings_are_rejected() {
+        let latin1 = b"a:\xfc\n";
+        let truncated = b"a:\xc3";
+        let unmarked_utf16 = [&b"a\0\n\0"[..], b"\0a\0\n"];
+        let utf32 = [&b"\xff\xfe\0\0a\0\0\0"[..], b"\0\0\xfe\xff\0\0\0a"];
+        for saved in [[&latin1[..], truncated], unmarked_utf16, utf32].concat() {
+            for error in [decode(saved).unwrap_err(), lines(saved).unwrap_err()] {
+                assert!(error.to_string().ends_with("save it as UTF-8"), "{saved:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn next_line_fails_only_at_the_malformed_line() {
+        let mut lines = Lines::new(&b"a\nb\xfc\nc\n"[..], 1000);
+        assert_eq!(lines.next_line().unwrap(), Some(&b"a"[..]));
+        assert_eq!(lines.next_line().unwrap_err().kind(), ErrorKind::InvalidData);
     }
 
     #[test]
@@ -310,7 +276,7 @@ mod tests {
 
     #[test]
     fn lines_preserve_embedded_bytes() {
-        assert_eq!(lines(&b"a\rb\xff\0\nc\rd\r\n"[..]).unwrap(), [&b"a\rb\xff\0"[..], b"c\rd"]);
+        assert_eq!(lines(&b"a\rb\0\nc\rd\r\n"[..]).unwrap(), [&b"a\rb\0"[..], b"c\rd"]);
         assert_eq!(lines(&b"a"[..]).unwrap(), [b"a"]);
         assert!(lines(&b""[..]).unwrap().is_empty());
     }

@@ -46,7 +46,9 @@ impl UsersFile {
         let mut users = Vec::new();
         let mut trimmed = Vec::new();
         let mut warnings = Vec::new();
-        for (number, line) in (1..).zip(text_file::decode(bytes).split(|byte| *byte == b'\n')) {
+        let text =
+            text_file::decode(bytes).map_err(|error| FileError::new(path, error.to_string()))?;
+        for (number, line) in (1..).zip(text.lines().map(str::as_bytes)) {
             // Never quote any part of a line, because it could belong to a password.
             let about = |why: &str| FileError::new(path, format!("line {number}: {why}"));
             if matches!(line.trim_ascii().first(), None | Some(b'#')) {

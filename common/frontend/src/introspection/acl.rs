@@ -137,5 +137,6 @@ pub(super) fn note_load(access: &Access) {
 /// Reads this node's ACL file.
 pub(super) fn read_file(access: &Access) -> Result<Vec<u8>, Reply> {
     text_file::read_decoded(&acl_file_path(access)?)
+        .map(String::into_bytes)
         .map_err(|error| Reply::error(format!("ERR Error loading ACLs, opening file {error}")))
 }

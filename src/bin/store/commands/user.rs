@@ -322,8 +322,9 @@ fn read_password(args: &UserArgs, name: &str) -> CommandResult<Vec<u8>> {
             text
         }
     };
-    let text = text_file::decode(&text);
-    let password = text.split(|byte| *byte == b'\n').next().unwrap_or_default().trim_ascii();
+    let text = text_file::decode(&text)
+        .map_err(|error| Failure::usage(format!("the password cannot be read: {error}")))?;
+    let password = text.lines().next().unwrap_or_default().trim_ascii().as_bytes();
     if password.is_empty() || name.len() + password.len() >= MAX_LOGIN_BYTES {
         return Err(Failure::usage(format!(
             "the password is empty, or the name and password together exceed the \

@@ -114,12 +114,14 @@ impl ClusterKey {
     pub fn read(path: &Path) -> Result<Self, KeyError> {
         let read = |source: io::Error| match source.kind() {
             io::ErrorKind::NotFound => KeyError::Missing { path: path.to_owned() },
+            io::ErrorKind::InvalidData => {
+                KeyError::Malformed { path: path.to_owned(), why: "it is not saved as UTF-8 text" }
+            }
             _ => KeyError::Read { path: path.to_owned(), source },
         };
-        // Read raw bytes, so that a binary file is reported as malformed rather than unreadable.
         let text = text_file::read_decoded(path).map_err(read)?;
-        if let Some(text) = str::from_utf8(&text).ok().filter(|it| Certificates::are_named_in(it)) {
-            let read = Certificates::read(text, files::parent_dir(path))
+        if Certificates::are_named_in(&text) {
+            let read = Certificates::read(&text, files::parent_dir(path))
                 .map_err(|why| KeyError::Certificates { path: path.to_owned(), why })?;
             return Ok(Self {
                 own: read.secret,
@@ -127,7 +129,7 @@ impl ClusterKey {
                 certificates: Some(read.into()),
             });
         }
-        parse(&text).map_err(|why| KeyError::Malformed { path: path.to_owned(), why })
+        parse(text.as_bytes()).map_err(|why| KeyError::Malformed { path: path.to_owned(), why })
     }
 
     /// Reads the key file, or creates it with a new key. If several processes call this

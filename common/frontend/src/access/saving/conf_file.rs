@@ -14,16 +14,11 @@ pub(super) struct ConfFile {
 }
 
 impl ConfFile {
-    pub(super) fn parse(bytes: &[u8]) -> Self {
-        let text = text_file::decode(bytes);
-        let lines = text.split(|byte| *byte == b'\n');
-        let mut lines =
-            Vec::from_iter(lines.map(|it| it.strip_suffix(b"\r").unwrap_or(it).to_vec()));
-        lines.pop_if(|last| last.is_empty());
-        ConfFile {
-            lines,
+    pub(super) fn parse(bytes: &[u8]) -> std::io::Result<Self> {
+        Ok(ConfFile {
+            lines: text_file::decode(bytes)?.lines().map(Vec::from).collect(),
             line_end: if bytes.windows(2).any(|it| it == b"\r\n") { b"\r\n" } else { b"\n" },
-        }
+        })
     }
 
     pub(super) fn into_bytes(self) -> Vec<u8> {
@@ -149,7 +144,7 @@ mod tests {
         ] {
             let mut text = Vec::from(before);
             for _ in 0..2 {
-                let mut file = ConfFile::parse(&text);
+                let mut file = ConfFile::parse(&text).unwrap();
                 file.set_parameter(name, value);
                 text = file.into_bytes();
                 assert_eq!(
@@ -162,7 +157,7 @@ mod tests {
 
     #[test]
     fn set_user_changes_only_the_named_user() {
-        let mut file = ConfFile::parse(b"user a on\nuser ab on\nuser \"c on\"\n");
+        let mut file = ConfFile::parse(b"user a on\nuser ab on\nuser \"c on\"\n").unwrap();
         assert!(file.set_user("a", Some(&["off".into(), "(~x +get)".into()])));
         assert!(file.set_user("c", None) && !file.set_user("d", None));
         assert_eq!(file.into_bytes(), b"user a off \"(~x +get)\"\nuser ab on\n");

@@ -54,7 +54,9 @@ pub(super) fn save(path: &Path, save: &Save, password: Option<&[u8]>) -> Result<
         FileChange::Acl { text } => {
             let file = Path::new(own.get("aclfile").ok_or("it has no aclfile")?);
             text.iter().try_for_each(|text| replace(file, text.as_bytes()))?;
-            parse_file(&text_file::decode(&read(file)?), own.gives_all_channels())?
+            let saved = text_file::read_decoded(file)
+                .map_err(|error| format!("{}: {error}", file.display()))?;
+            parse_file(saved.as_bytes(), own.gives_all_channels())?
         }
     };
 
@@ -85,7 +87,8 @@ fn rewrite(
     changed: &[(String, Option<Vec<String>>)],
 ) -> Result<Users, String> {
     let path = Path::new(own.get(CONFIG_FILE).ok_or("it runs without a config file")?);
-    let mut file = ConfFile::parse(&read(path)?);
+    let mut file =
+        ConfFile::parse(&read(path)?).map_err(|error| format!("{}: {error}", path.display()))?;
     parameters.iter().for_each(|(name, value)| file.set_parameter(name, value.as_deref()));
     let mut users = defined_users(&ClusterSettings::default(), own);
     for (name, rules) in changed {

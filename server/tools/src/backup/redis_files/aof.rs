@@ -39,7 +39,7 @@ pub(super) fn read_manifest(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut increments = Vec::new();
     let mut last_number = 0;
     ensure!(!text.trim_ascii().is_empty(), "{} is empty", manifest.display());
-    for (number, line) in (1_u32..).zip(text.split(|byte| *byte == b'\n')) {
+    for (number, line) in (1_u32..).zip(text.lines().map(str::as_bytes)) {
         let line = line.trim_ascii();
         if line.is_empty() || line.starts_with(b"#") {
             continue;

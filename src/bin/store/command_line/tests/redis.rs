@@ -93,8 +93,7 @@ fn redis_conf_accepts_common_encodings_and_reports_ignored_directives_once() {
                 requirepass \"\\x41 #\\\"\"\nbind ::1\nnotify-keyspace-events \"\"";
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let latin1 = text.chars().map(|letter| letter as u8).collect();
-    for saved in [text.into(), windows.into_bytes(), utf16, latin1] {
+    for saved in [text.into(), windows.into_bytes(), utf16] {
         let (options, notes) = read("store up --include FILE", saved).unwrap();
         assert_eq!(
             options,

@@ -154,7 +154,6 @@ fn config_file_accepts_common_spellings_and_encodings() {
         format!("\u{feff}{text}\n").into_bytes(),
         text.replace('\n', "\r").into_bytes(),
         utf16(format!("\u{feff}{}", text.replace('\n', "\r\n"))),
-        text.chars().map(|letter| letter as u8).collect(),
     ] {
         let host = Host::with(saved);
         let users = host.path("users");

@@ -142,7 +142,7 @@ impl ClientExample {
         let shown = suggestions::quoted_path(users.strip_prefix(here).unwrap_or(users));
         self.options.push_str(&format!(" --login {shown}"));
         let text = text_file::read_decoded(users).unwrap_or_default();
-        let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+        let mut lines = text.lines().map(|line| line.trim_ascii().as_bytes());
         let first = lines.find(|line| !matches!(line.first(), None | Some(b'#')));
         if let [_, _, prefix, permissions @ ..] = &user_fields(first.unwrap_or_default())[..] {
             self.key = suggestions::quoted(&format!("{}hello", String::from_utf8_lossy(prefix)));
