@@ -161,7 +161,7 @@ fn root() -> PathBuf {
 fn files() -> Vec<(String, PathBuf)> {
     let root = &root();
     let listed = Command::new("git").args(["ls-files", "-z"]).current_dir(root).output();
-    let tracked = String::from_utf8(listed.map(|it| it.stdout).unwrap_or_default()).unwrap();
+    let tracked = String::from_utf8(listed.map_or_default(|it| it.stdout)).unwrap();
     let names = match tracked.is_empty() {
         true => ROOMS.to_vec(),
         false => tracked.split_terminator('\0').collect(),

@@ -117,7 +117,7 @@ impl Config {
 
     /// Sets an option that names a file. `None` clears the path that the node has recorded.
     pub fn set_file(&mut self, key: Key<Option<PathBuf>>, path: Option<&Path>) {
-        let text = path.map(|it| it.display().to_string()).unwrap_or_default();
+        let text = path.map_or_default(|it| it.display().to_string());
         self.put(key, text, path.map(Path::to_owned));
     }
 

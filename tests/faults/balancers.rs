@@ -57,7 +57,7 @@ impl Two {
         eventually("a rotation", PATIENCE, || {
             let mut lb = Connection::open(lb).map_err(|error| error.to_string())?;
             let servers = lb.servers().map_err(|error| error.to_string())?;
-            (servers.len() == count).then_some(()).ok_or_else(|| format!("{servers:?}"))
+            (servers.len() == count).ok_or_else(|| format!("{servers:?}"))
         });
     }
 }
@@ -129,7 +129,7 @@ fn wiped_load_balancer_creates_no_second_cluster() {
     };
     for name in ["srv-8", "srv-9"] {
         eventually("they wait and say for what", PATIENCE, || {
-            waits(name).then_some(()).ok_or_else(|| "not said".to_owned())
+            waits(name).ok_or_else(|| "not said".to_owned())
         });
     }
     // The leader comes back: one cluster, with everything in it.
@@ -164,7 +164,7 @@ fn load_balancer_unknown_to_members_creates_no_second_cluster() {
         eventually("they wait and say for what", PATIENCE, || {
             let log = cluster.home().join(name).join("server.log");
             let log = std::fs::read_to_string(log).unwrap_or_default();
-            waits.iter().any(|what| log.contains(what)).then_some(()).ok_or(log)
+            waits.iter().any(|what| log.contains(what)).ok_or(log)
         });
     }
     cluster.start_lb();
@@ -242,7 +242,7 @@ fn client_library_survives_loss_of_load_balancers_and_leader() {
         eventually(what, PATIENCE, || {
             assert!(!counting.is_finished(), "a client saw an error");
             let now = counted.load(Ordering::Relaxed);
-            (now > before + 200).then_some(()).ok_or_else(|| format!("{before} to {now}"))
+            (now > before + 200).ok_or_else(|| format!("{before} to {now}"))
         });
     };
     further("counting through the leader");

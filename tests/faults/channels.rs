@@ -65,7 +65,7 @@ fn suspended_node_is_not_counted_and_catches_up_from_restarted_servers() {
         let file = cluster.home().join(name).join("keystore-file");
         eventually("a checkpoint has messages", PATIENCE, || {
             let bytes = fs::metadata(&file).map_or(0, |it| it.len());
-            (bytes > 300_000).then_some(()).ok_or(format!("{bytes} bytes"))
+            (bytes > 300_000).ok_or(format!("{bytes} bytes"))
         });
     }
     names.iter().for_each(|name| cluster.kill9(name));

@@ -174,7 +174,7 @@ fn without_a_leader_commands_say_what_they_wait_for() {
     eventually("nobody leads", PATIENCE, || {
         let status = home.store("status").expect(0).out;
         let is_said = status.contains("0 of 3 voters are live, and a leader needs 2");
-        is_said.then_some(()).ok_or(status)
+        is_said.ok_or(status)
     });
     for line in ["removesrv srv-2", "transfer"] {
         let finished = home.store(line).expect(3);
@@ -202,7 +202,7 @@ fn a_load_balancer_that_is_added_later_is_introduced() {
         let status: serde_json::Value = serde_json::from_str(&status).unwrap();
         let votes = |name: &&str| status["servers"][name]["vote"] == "voter";
         let all = ["srv-1", "srv-2", "srv-3"].iter().all(votes);
-        all.then_some(()).ok_or_else(|| status.to_string())
+        all.ok_or_else(|| status.to_string())
     });
     // Without another one, servers must be told by hand.
     home.store("stop lb-1").expect(0);

@@ -142,7 +142,7 @@ fn directory_rolled_back_within_its_latest_run_is_rejected() {
         let confirmed = incarnations["confirmed"]
             .as_array()
             .is_some_and(|incarnations| !incarnations.is_empty());
-        confirmed.then_some(()).ok_or_else(|| incarnations.to_string())
+        confirmed.ok_or_else(|| incarnations.to_string())
     });
     copy_folder(&folder, &kept);
 

@@ -67,14 +67,14 @@ fn join_survives_a_leader_crash() {
         |stats: &std::collections::BTreeMap<String, String>| stats["raft_role"] != "leader";
     eventually("the leader has the admission, or gives up", PATIENCE, || {
         let stats = Connection::open(address).unwrap().stats().unwrap();
-        (proposed(&stats) || deposed(&stats)).then_some(()).ok_or_else(|| format!("{stats:?}"))
+        (proposed(&stats) || deposed(&stats)).ok_or_else(|| format!("{stats:?}"))
     });
     cluster.kill9(&leader);
     thaw(&mut cluster, &[&one, &two]);
     let next = cluster.wait_for_leader(PATIENCE);
     assert_ne!(next, leader);
     let voting = |cluster: &TestCluster| cluster.voters().get("srv-4") == Some(&Some(true));
-    eventually("it votes", PATIENCE, || voting(&cluster).then_some(()).ok_or_else(String::new));
+    eventually("it votes", PATIENCE, || voting(&cluster).ok_or_else(String::new));
     // The first leader comes back with an entry that never counted.
     cluster.start_server(&leader);
     cluster.wait_for_members(&["srv-1", "srv-2", "srv-3", "srv-4"]);
@@ -126,7 +126,7 @@ fn concurrent_joins_all_succeed() {
         let members = stats.keys().filter(|key| key.ends_with(".voter")).count();
         let all_vote = (1..=5).all(|number| field(number, "voter") == "1");
         let right = ids == ["1", "2", "3", "4", "5"] && members == 5 && all_vote;
-        right.then_some(()).ok_or_else(|| format!("{stats:?}"))
+        right.ok_or_else(|| format!("{stats:?}"))
     });
     home.store("down").expect(0);
 }
@@ -176,7 +176,7 @@ fn two_load_balancers_register_a_server_once() {
     let knows = |count: usize| {
         eventually("the second one knows as many", PATIENCE, || {
             let servers = Connection::open(second_client).unwrap().servers().unwrap();
-            (servers.len() == count).then_some(()).ok_or_else(|| format!("{servers:?}"))
+            (servers.len() == count).ok_or_else(|| format!("{servers:?}"))
         });
     };
     knows(3);
@@ -215,7 +215,7 @@ fn server_that_lost_its_disk_replaces_its_old_membership() {
     assert_eq!(cluster.connect(&lost).get("k").unwrap().as_deref(), Some("v"));
     eventually("nobody speaks of its former self", PATIENCE, || {
         let found = cluster.voters();
-        (found.len() == 3).then_some(()).ok_or_else(|| format!("{found:?}"))
+        (found.len() == 3).ok_or_else(|| format!("{found:?}"))
     });
     // It counts: any of the others may go now.
     cluster.kill9(&other);

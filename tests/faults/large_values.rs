@@ -97,7 +97,7 @@ fn explicit_default_item_size_limits_redis_clients() {
     let mut client = Redis::open(cluster.lb_client()).unwrap();
     eventually("the cluster has adopted the option", PATIENCE, || {
         let reply = client.ask("CONFIG GET proto-max-bulk-len");
-        reply.contains("1048576").then_some(()).ok_or(reply)
+        reply.contains("1048576").ok_or(reply)
     });
     let request = command(&["SET", "k", &"v".repeat(2 << 20)]);
     let (head, rest) = request.split_at(100);

@@ -116,7 +116,7 @@ fn status_reports_stalled_writes() {
             let answer = client.set("key", "x");
             let status = cluster.store("status --json").out;
             let is_right = status.contains("writes-stalled") == is_stalled;
-            is_right.then_some(()).ok_or(format!("{answer:?} {status}"))
+            is_right.ok_or(format!("{answer:?} {status}"))
         });
     }
 }

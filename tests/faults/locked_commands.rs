@@ -303,7 +303,7 @@ fn shell_job_control_works_on_a_locked_command() {
     terminal.types("bash loop.sh\n");
     job.read("second");
     terminal.types("\x03");
-    eventually("it is released", PATIENCE, || (!job.is_held()).then_some(()).ok_or("no".into()));
+    eventually("it is released", PATIENCE, || (!job.is_held()).ok_or("no".into()));
     terminal.types("echo second=$?\n");
     shows(&terminal, "second=130");
     assert!(!job.dir.join("went-on").exists());

@@ -105,7 +105,7 @@ fn script_kill_works_from_any_node() {
         client.send(support::resp::command(&["EVAL", script, "0"])).unwrap();
         support::eventually("the script runs", PATIENCE, || {
             let reply = killer.ask("SCRIPT KILL");
-            (reply == "+OK").then_some(()).ok_or(reply)
+            (reply == "+OK").ok_or(reply)
         });
         assert!(client.reply().contains("Script killed"));
         client.expect(&[("EXISTS begun", ":0")]);

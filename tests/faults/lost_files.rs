@@ -78,7 +78,7 @@ fn server_that_lost_its_last_segment_elects_no_leader() {
             panic!("{elected} leads without everything that was acknowledged");
         }
         let log = fs::read_to_string(folder.join("server.log")).map_err(|e| e.to_string())?;
-        log.contains("joins as a new server").then_some(()).ok_or(log)
+        log.contains("joins as a new server").ok_or(log)
     });
     cluster.start_server(&leader);
     let leader = cluster.wait_for_servers(3);
@@ -148,7 +148,7 @@ fn server_that_lost_files_rejoins_with_its_old_or_a_new_id() {
             let stats = cluster.connect(name).stats().map_err(|error| error.to_string())?;
             let votes = stats["raft_role"] == "follower" || stats["raft_role"] == "leader";
             let is_right = votes && (stats.get("raft_id") == Some(&before)) == *stays;
-            is_right.then_some(()).ok_or_else(|| format!("was {before}, is {stats:?}"))
+            is_right.ok_or_else(|| format!("was {before}, is {stats:?}"))
         });
         // Its former self votes until it is known to be gone: one more loss before
         // that would be one too many.

@@ -56,7 +56,7 @@ fn wait_until_sent(lb: SocketAddr, count: usize) {
         let lines = lb.ask_until("stats connections\r\n", "END").unwrap();
         let sent = lines.iter().find_map(|it| it.strip_prefix("STAT waiting_sent ")?.parse().ok());
         let is_reached = sent.is_some_and(|sent: usize| sent >= count && (count > 0 || sent == 0));
-        is_reached.then_some(()).ok_or_else(|| format!("{lines:?}"))
+        is_reached.ok_or_else(|| format!("{lines:?}"))
     });
 }
 
@@ -175,7 +175,7 @@ fn the_pops_of_a_killed_load_balancer_are_kept_shown_and_returned() {
     wait_for_reply(&mut client, "SORT queue:a", "[0, 2, 4, 6]");
     eventually("it is a finding", PATIENCE, || {
         let status = home.store("status").out;
-        status.contains("4 blocking pops are in doubt").then_some(()).ok_or(status)
+        status.contains("4 blocking pops are in doubt").ok_or(status)
     });
     assert_eq!(client.ask("INDOUBT LIST").matches(", :0, tokens, :").count(), 4);
     client.expect(&[("ACL SETUSER blind on >pw ~* +@all -@read -@list +indoubt", "+OK")]);

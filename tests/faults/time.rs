@@ -69,7 +69,6 @@ fn wait_for_format_2(cluster: &TestCluster) {
     eventually("format 2", PATIENCE, || {
         let stats = cluster.connect(&cluster.leader()?).stats().map_err(|it| it.to_string())?;
         (stats["format_version"] == model::version::NEWEST.to_string())
-            .then_some(())
             .ok_or_else(|| format!("{stats:?}"))
     });
 }
@@ -147,7 +146,7 @@ fn a_leader_whose_clock_is_a_day_ahead_does_no_harm() {
     eventually("the doctor names the machine", PATIENCE, || {
         let said = cluster.store("doctor").out;
         assert!(!said.contains("reset-time"), "{said}");
-        said.contains(&format!("that of {leader} is 86")).then_some(()).ok_or(said)
+        said.contains(&format!("that of {leader} is 86")).ok_or(said)
     });
     clock.set_ahead(0);
     expect_time_to_be_right(lb);

@@ -54,7 +54,7 @@ fn commands_warn_about_entries_whose_commit_is_unknown_and_include_them_on_reque
     direct.send(pipeline("SET doubtful 2")).unwrap();
     eventually("the leader has logged the write", PATIENCE, || {
         let log = cluster.store(&format!("log {leader} --uncommitted")).expect(0).out;
-        log.contains("doubtful 2").then_some(()).ok_or(log)
+        log.contains("doubtful 2").ok_or(log)
     });
     cluster.running().iter().for_each(|name| cluster.kill9(name));
 

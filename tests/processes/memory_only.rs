@@ -217,6 +217,6 @@ fn daemon_start_returns_when_ready_or_reports_the_failure() {
         started.out.split('`').nth(1).unwrap().strip_prefix("kill ").unwrap().parse().unwrap();
     assert!(is_alive(pid));
     drop(daemon);
-    eventually("it ends", PATIENCE, || (!is_alive(pid)).then_some(()).ok_or_else(String::new));
+    eventually("it ends", PATIENCE, || (!is_alive(pid)).ok_or_else(String::new));
     assert_eq!(files(&home), [""; 0]);
 }

@@ -172,7 +172,7 @@ fn await_backup(place: &Path) {
     eventually("there is a backup", PATIENCE, || {
         let mut files = std::fs::read_dir(place).into_iter().flatten().flatten();
         let is_there = files.any(|file| file.path().extension() == Some("backup".as_ref()));
-        is_there.then_some(()).ok_or_else(|| "none".to_owned())
+        is_there.ok_or_else(|| "none".to_owned())
     });
 }
 

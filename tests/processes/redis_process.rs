@@ -129,9 +129,7 @@ fn a_daemon_has_its_pidfile_and_a_logfile_that_can_be_rotated() {
     fs::rename(home.cwd().join("d/log"), home.cwd().join("d/log.1")).unwrap();
     support::process::signal(pid, SIGTERM);
     logs("stopping all nodes");
-    eventually("the pidfile is gone", PATIENCE, || {
-        read("pid").is_empty().then_some(()).ok_or_else(String::new)
-    });
+    eventually("the pidfile is gone", PATIENCE, || read("pid").is_empty().ok_or_else(String::new));
 }
 
 #[test]

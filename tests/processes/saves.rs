@@ -85,7 +85,7 @@ fn play_cases(client: &mut Redis, dir: &Path, is_valkey: bool) -> Vec<String> {
         if is_valkey {
             eventually("the save begins", PATIENCE, || {
                 let info = client.ask("INFO persistence");
-                (field(&info, "rdb_saves") > before).then_some(()).ok_or(info)
+                (field(&info, "rdb_saves") > before).ok_or(info)
             });
         }
         let info = await_idle(client);
@@ -221,7 +221,7 @@ fn save_on_one_of_several_hosts_writes_the_file_there_or_fails() {
                     let file = fs::read(dir.join("dump.rdb"))
                         .or_else(|_| fs::read(dir.join("dump.rdb.outdated")));
                     let keys = keys_of(&file.map_err(|it| it.to_string())?[..]);
-                    (keys == [key.as_str()]).then_some(()).ok_or(keys.join(" "))
+                    (keys == [key.as_str()]).ok_or(keys.join(" "))
                 });
                 saved += 1;
             } else {

@@ -38,7 +38,7 @@ fn plain_lb(home: &Background) -> SocketAddr {
 fn becomes(home: &Background, name: &str, value: &str) {
     eventually(&format!("{name} is {value}"), PATIENCE, || {
         let found = home.store(&format!("config get {name}")).expect(0).out;
-        (found.trim() == value).then_some(()).ok_or(found)
+        (found.trim() == value).ok_or(found)
     });
 }
 
@@ -53,7 +53,7 @@ fn asks_for_login(node: SocketAddr) {
     eventually("it asks for a login", PATIENCE, || {
         let answer = Connection::open(node).unwrap().ask("get secret\r\n").unwrap_or_default();
         assert!(!answer.starts_with("VALUE") && answer != "END", "{node} serves all: {answer}");
-        (answer == UNAUTHENTICATED).then_some(()).ok_or(answer)
+        (answer == UNAUTHENTICATED).ok_or(answer)
     });
 }
 
@@ -156,7 +156,7 @@ fn a_node_without_a_certificate_serves_no_clients_and_says_why() {
         eventually("it is closed", PATIENCE, || {
             let answer = Connection::open(node).unwrap().ask("get k\r\n").unwrap_or_default();
             assert_ne!(answer, "END", "{node} serves without TLS");
-            answer.contains("closed: the cluster requires TLS").then_some(()).ok_or(answer)
+            answer.contains("closed: the cluster requires TLS").ok_or(answer)
         });
     }
     wait_for_log(&home.home().join("srv-2"), &["ERROR", "start it with --tls-cert"]);
@@ -184,14 +184,14 @@ fn backup_and_voter_settings_follow_operator_changes() {
     home.store("config set backup-to backups").expect(0).says("/backups");
     eventually("there is a backup", PATIENCE, || {
         let verified = home.store("verify backups");
-        (verified.code == 0).then_some(()).ok_or(format!("{verified:?}"))
+        (verified.code == 0).ok_or(format!("{verified:?}"))
     });
 
     home.store("stop srv-3").expect(0);
     home.store("config set dead-after 1s").expect(0);
     eventually("srv-3 is removed", PATIENCE, || {
         let vote = json(&home, "status")["servers"]["srv-3"]["vote"].take();
-        (vote != "voter").then_some(()).ok_or(vote.to_string())
+        (vote != "voter").ok_or(vote.to_string())
     });
     assert_eq!(json(&home, "status")["wanted_voters"], 3);
     home.store("config set voters 2").expect(0).says("voters: 2");

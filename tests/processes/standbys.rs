@@ -79,7 +79,7 @@ fn standby_recovery_requires_the_leader_to_be_down_and_fences_it() {
     home.store("start srv-1");
     eventually("the old leader stops", PATIENCE, || {
         let is_marked = home.home().join("srv-1/superseded").exists();
-        (is_marked && home.pids().len() == 2).then_some(()).ok_or_else(String::new)
+        (is_marked && home.pids().len() == 2).ok_or_else(String::new)
     });
     await_status(&home, "the finding", |it| it["stopped_rivals"][0]["writes"] == 1);
     home.store("status").says("has 1 write ").says("store clear-rivals");

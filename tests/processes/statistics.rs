@@ -85,7 +85,7 @@ fn stats_include_the_memcached_fields_that_tools_read() {
             let is_alike = |name| ours.get(name).map(|it| form(it)) == Some(form(&expected[name]));
             let others: Vec<_> = expected.keys().filter(|name| !is_alike(*name)).collect();
             let is_right = others.is_empty() && ours["lru_crawler"] == "yes";
-            is_right.then_some(()).ok_or_else(|| format!("{address}: {others:?} in {ours:?}"))
+            is_right.ok_or_else(|| format!("{address}: {others:?} in {ours:?}"))
         });
     }
 }

@@ -237,7 +237,7 @@ fn a_server_of_another_cluster_is_refused() {
         let log = std::fs::read_to_string(format!("{dir}/other-2/server.log")).unwrap();
         let told = log.contains("name load balancers of one cluster only");
         let told = told || log.contains("register it with a load balancer of its own cluster");
-        told.then_some(()).ok_or(log)
+        told.ok_or(log)
     });
 
     // A member does not end because of one that cannot know it.

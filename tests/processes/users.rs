@@ -75,7 +75,7 @@ fn permission_changes_reach_open_connections_of_both_passwords() {
     waiter.send("BLPOP shop:jobs 0\r\n").unwrap();
     eventually("it waits", PATIENCE, || {
         let info = clients[0].ask("INFO clients");
-        info.contains("blocked_clients:1").then_some(()).ok_or(info)
+        info.contains("blocked_clients:1").ok_or(info)
     });
     for (rights, allowed) in [
         ("--read-only", [true, false, false]),

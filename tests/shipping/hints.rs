@@ -358,7 +358,7 @@ fn advised_in(source: &str) -> Vec<String> {
     for line in code.lines().map(str::trim_start) {
         is_help |= line.starts_with("#[command(");
         if !is_help && !line.starts_with("//") {
-            text.push_str(line.strip_suffix('\\').unwrap_or(line));
+            text.push_str(line.trim_suffix('\\'));
             if !line.ends_with('\\') {
                 text.push('\n');
             }

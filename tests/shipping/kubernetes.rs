@@ -42,9 +42,7 @@ fn wait_for_voters(cluster: &Kubernetes, count: usize) {
             let stats = log_in(lb).and_then(|mut lb| lb.stats());
             let stats = stats.map_err(|error| error.to_string())?;
             let voters = stats.iter().filter(|(_, value)| *value == "1");
-            let name = |key: &String| {
-                Some(key.strip_prefix("server.")?.strip_suffix(".voter")?.to_owned())
-            };
+            let name = |key: &String| Some(key.strip_circumfix("server.", ".voter")?.to_owned());
             let voters: BTreeSet<_> = voters.filter_map(|(key, _)| name(key)).collect();
             if voters == wanted { Ok(()) } else { Err(format!("{lb}: {voters:?}")) }
         });

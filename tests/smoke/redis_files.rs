@@ -74,7 +74,7 @@ fn rdb_is_loaded_at_startup_and_written_on_save_and_shutdown() {
     let (up, mut client) = start(&home, &format!("{flags} --save 1 1"));
     client.expect(&[("MGET second third", "[1, nil]"), ("SET fifth 1", "+OK")]);
     eventually("a save point", PATIENCE, || {
-        has(&home, "d/my.rdb", "fifth").then_some(()).ok_or_else(String::new)
+        has(&home, "d/my.rdb", "fifth").ok_or_else(String::new)
     });
     home.store("restore d/my.rdb --dir d").expect(1).complains("add --replace");
     home.store("restore d/my.rdb --replace --dir d").expect(1).complains("is in use");

@@ -452,7 +452,7 @@ pub fn newest_settings(heard: &[Heard<'_>]) -> SettingsReport {
         let is_member = report.member.is_some();
         (report.settings.version, is_member, state.is_live(), report.role == Role::Leader)
     });
-    newest.map(|heard| heard.report.settings.clone()).unwrap_or_default()
+    newest.map_or_default(|heard| heard.report.settings.clone())
 }
 
 /// Returns the newest counters of each load balancer as reported by the live servers, omitting the

@@ -76,7 +76,7 @@ fn unit_bytes(unit: &str) -> Option<u64> {
     match prefix.unwrap_or(&unit) {
         "" => Some(1),
         prefix => {
-            let letter = prefix.strip_suffix('i').unwrap_or(prefix);
+            let letter = prefix.trim_suffix('i');
             Some(1024 << (10 * SIZE_UNITS.iter().position(|known| *known == letter)?))
         }
     }

@@ -39,7 +39,7 @@ impl Omissions {
     pub fn unsupported(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if let Some((count, first)) = &self.search_indexes {
-            let first = first.strip_suffix(b"\0").unwrap_or(first).escape_ascii();
+            let first = first.trim_suffix(b"\0").escape_ascii();
             let indexes = match count {
                 1 => format!("the search index `{first}`"),
                 _ => format!("{count} search indexes, such as `{first}`"),

@@ -72,7 +72,7 @@ impl<'a> Line<'a> {
         let flag = format!("-{}", letter.escape_ascii());
         let is_whole = self.takes_value(&flag) || rest.starts_with(b"=");
         if is_whole || (self.find(&flag).is_none() && !memcached_flags::is_known(&flag)) {
-            let value = (!rest.is_empty()).then(|| rest.strip_prefix(b"=").unwrap_or(rest));
+            let value = (!rest.is_empty()).then(|| rest.trim_prefix(b"="));
             let word = OsStr::from_bytes(&[b"-", letters].concat()).to_owned();
             return self.push(flag, value, word, words);
         }

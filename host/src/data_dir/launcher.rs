@@ -95,7 +95,7 @@ impl Launcher {
             return Some(Launcher::Container);
         }
         let within = data_dir.dir().strip_prefix(UNIT_DIR).ok()?;
-        let is_served = within.as_os_str().is_empty() || within == Path::new(DEFAULT_DIR);
+        let is_served = within.is_empty() || within == Path::new(DEFAULT_DIR);
         (is_served && Path::new(UNIT_FILE).exists())
             .then(|| Launcher::Unit { name: UNIT.to_owned(), is_of_user: false })
     }

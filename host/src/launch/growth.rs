@@ -130,7 +130,7 @@ pub(crate) fn check_join_is_kept(
     if options.is_set(JOIN) || hosts::other_lbs(data_dir).is_empty() {
         return Ok(());
     }
-    let others = own_status(data_dir).map(|it| voters_elsewhere(&it, own)).unwrap_or_default();
+    let others = own_status(data_dir).map_or_default(|it| voters_elsewhere(&it, own));
     if others.is_empty() {
         return Ok(());
     }

@@ -147,7 +147,7 @@ fn status(data_dir: &DataDir) -> Option<Status> {
 /// Returns the names of the servers on other hosts, or an empty list if no load balancer replies.
 pub(crate) fn remote_server_names(data_dir: &DataDir) -> CommandResult<Vec<String>> {
     let here: Vec<_> = data_dir.nodes()?.iter().filter_map(Node::settings_or_warn).collect();
-    let mut servers = status(data_dir).map(|status| status.servers).unwrap_or_default();
+    let mut servers = status(data_dir).map_or_default(|status| status.servers);
     servers.retain(|_, server| here.iter().all(|node| node.peer().ip() != server.peer.ip()));
     Ok(servers.into_keys().collect())
 }

@@ -51,7 +51,7 @@ pub fn send_order(args: &ClusterArgs, order: &Order) -> CommandResult<String> {
         return with_order_channel(&key, &cluster.peers()?, "; name one with --lb", send_orders);
     }
     // A fixed cluster has no load balancer, so send the order directly to the leader.
-    let servers = cluster.status_from_servers()?.map(|status| status.servers).unwrap_or_default();
+    let servers = cluster.status_from_servers()?.map_or_default(|status| status.servers);
     let leader = servers.values().find(|server| server.role == Some(Role::Leader));
     let leader =
         leader.ok_or_else(|| Failure::unreachable("no server leads; see `store status`"))?;

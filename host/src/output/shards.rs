@@ -21,7 +21,7 @@ pub fn render(shards: &[ShardStatus]) -> String {
             shard.id.to_string(),
             shard.state.name().to_owned(),
             format_slots(&shard.slots),
-            shard.hosts.first().map(ToString::to_string).unwrap_or_default(),
+            shard.hosts.first().map_or_default(ToString::to_string),
         ];
         [start, usage.unwrap_or_else(|| ["-"; 4].map(str::to_owned))].concat()
     });

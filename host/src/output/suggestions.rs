@@ -57,7 +57,7 @@ pub fn init(
 /// those messages and a failure suggest then get that directory, instead of this process's options.
 pub fn about_dir<T>(dir: &Path, work: impl FnOnce() -> CommandResult<T>) -> CommandResult<T> {
     let here = std::env::current_dir().unwrap_or_default();
-    let shown = dir.strip_prefix(here).ok().filter(|it| !it.as_os_str().is_empty()).unwrap_or(dir);
+    let shown = dir.strip_prefix(here).ok().filter(|it| !it.is_empty()).unwrap_or(dir);
     let outer = SUBJECT.replace(Some(shown.to_string_lossy().into_owned()));
     let result = work().map_err(|it| Failure { message: complete_commands(&it.message), ..it });
     SUBJECT.set(outer);

@@ -60,7 +60,7 @@ pub fn is_run_by(pid: u32) -> bool {
 pub fn installed_at(link: &Path) -> io::Result<PathBuf> {
     let path = fs::read_link(link)?;
     let bytes = path.as_os_str().as_bytes();
-    Ok(OsStr::from_bytes(bytes.strip_suffix(b" (deleted)").unwrap_or(bytes)).into())
+    Ok(OsStr::from_bytes(bytes.trim_suffix(b" (deleted)")).into())
 }
 
 /// Chooses the path by which to start a program. Returns `installed` if it is still the same file

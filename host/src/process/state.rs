@@ -109,7 +109,7 @@ pub(crate) fn has_unix_socket(pid: u32, path: &Path) -> Option<bool> {
 fn sockets_of(pid: u32) -> Option<BTreeSet<String>> {
     let inode = |file: fs::DirEntry| {
         let target = fs::read_link(file.path()).ok()?;
-        Some(target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned())
+        Some(target.to_str()?.strip_circumfix("socket:[", ']')?.to_owned())
     };
     Some(fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten().filter_map(inode).collect())
 }

@@ -301,7 +301,7 @@ impl Balancer {
     /// Looks up `server`, a name or an id, among the servers that operators have removed. Returns
     /// its name if the removed process still has an open link.
     pub(super) fn dismissed_but_running(&self, server: &str) -> Option<String> {
-        let id = server.strip_prefix('#').unwrap_or(server).parse().ok().map(ServerId);
+        let id = server.trim_prefix('#').parse().ok().map(ServerId);
         let dismissed = self.registry.dismissed(self.cluster()?);
         let is_it = |record: &&MemberRecord| record.info.name == server || Some(record.id) == id;
         let record = dismissed.iter().rfind(is_it)?;

@@ -161,7 +161,7 @@ impl Balancer {
     }
 
     fn live_server(&self, to: &str) -> Option<&Entry> {
-        let id = to.strip_prefix('#').unwrap_or(to).parse().ok().map(ServerId);
+        let id = to.trim_prefix('#').parse().ok().map(ServerId);
         let live = || self.registry.iter().filter(|entry| entry.is_live());
         let has_id = |entry: &&Entry| id.is_some() && entry.report.member.map(|(_, id)| id) == id;
         // Names take precedence over ids, as they do on the leader.

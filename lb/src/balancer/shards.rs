@@ -149,7 +149,7 @@ impl Balancer {
                 }
             }
         }
-        (addresses, recorded.map(|member| member.names.clone()).unwrap_or_default())
+        (addresses, recorded.map_or_default(|member| member.names.clone()))
     }
 
     /// Returns `recorded`, updated with the hosts and slots that the other shards have reported.
@@ -225,11 +225,11 @@ impl Balancer {
                 is_own,
                 state: report.map_or(ShardState::Unreachable, |report| report.state),
                 slots: slots.slots_of(member.id).ranges().to_vec(),
-                moves: report.map(|report| report.moves.clone()).unwrap_or_default(),
+                moves: report.map_or_default(|report| report.moves.clone()),
                 hosts: member.hosts.iter().map(|host| host.client).collect(),
                 usage: report.map(|report| report.usage),
-                problems: report.map(|report| report.problems.clone()).unwrap_or_default(),
-                differing_settings: report.map(|it| differences(&own, it)).unwrap_or_default(),
+                problems: report.map_or_default(|report| report.problems.clone()),
+                differing_settings: report.map_or_default(|it| differences(&own, it)),
             }
         });
         statuses.collect()

@@ -172,7 +172,7 @@ impl ServerDir {
             move |source| ServerDirError::Io { what, path, source }
         };
         files::create_dir_all(dir).map_err(io("cannot make", dir))?;
-        if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+        if let Some(parent) = dir.parent().filter(|parent| !parent.is_empty()) {
             sync_dir(parent).map_err(io("cannot sync", parent))?;
         }
         let lock = FolderLock::acquire(dir)?;

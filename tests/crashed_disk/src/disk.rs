@@ -167,9 +167,8 @@ impl Disk {
             }
             contents.insert(*id, bytes);
         }
-        let there = |path: &Path| {
-            path.ancestors().skip(1).all(|dir| dir.as_os_str().is_empty() || dirs.contains(dir))
-        };
+        let there =
+            |path: &Path| path.ancestors().skip(1).all(|dir| dir.is_empty() || dirs.contains(dir));
         let files = names
             .into_iter()
             .filter(|(name, _)| there(name))
@@ -307,7 +306,7 @@ fn rename(
     dirs: &mut BTreeSet<PathBuf>,
 ) {
     let moved = |path: &Path| match path.strip_prefix(from) {
-        Ok(rest) if rest.as_os_str().is_empty() => Some(to.to_owned()),
+        Ok(rest) if rest.is_empty() => Some(to.to_owned()),
         Ok(rest) => Some(to.join(rest)),
         Err(_) => None,
     };

@@ -119,9 +119,7 @@ impl Host {
 
     pub(super) fn freeze(&self) {
         signal(self.pid(), Signal::SIGSTOP);
-        eventually("it is frozen", PATIENCE, || {
-            is_stopped(self.pid()).then_some(()).ok_or_else(String::new)
-        });
+        eventually("it is frozen", PATIENCE, || is_stopped(self.pid()).ok_or_else(String::new));
     }
 
     pub(super) fn thaw(&self) {

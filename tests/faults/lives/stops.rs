@@ -120,7 +120,7 @@ fn a_stop_waits_for_another_command_and_then_saves() {
         eventually("it waits or exits", PATIENCE, || {
             let has_exited = server.process.try_wait().unwrap().is_some();
             let is_waiting = server.output().contains("waiting for another command");
-            (has_exited || is_waiting).then_some(()).ok_or_else(String::new)
+            (has_exited || is_waiting).ok_or_else(String::new)
         });
         drop(lock);
         assert!(server.process.end().success());

@@ -115,7 +115,7 @@ impl Arena {
                 dismissed: false,
                 is_ending: false,
                 was: None,
-                prefix: place.map(|place| place.prefix).unwrap_or_default(),
+                prefix: place.map_or_default(|place| place.prefix),
                 client: free_port(),
                 peer: free_port(),
                 process: None,

@@ -17,7 +17,7 @@ fn a_watch_resumes_as_long_as_the_history_reaches_back() {
     ask_all(&mut client, "SET r/a 1; SET r/short 2 PX 100; DEL r/a");
     eventually("the item expires", PATIENCE, || {
         let reply = client.ask(READ_ALL);
-        reply.contains("expire, key, r/short").then_some(()).ok_or(reply)
+        reply.contains("expire, key, r/short").ok_or(reply)
     });
     a_new_server_gets_the_history(&mut cluster, &mut client);
     restarts_keep_it(&mut cluster, &mut client);

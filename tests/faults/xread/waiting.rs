@@ -96,7 +96,7 @@ fn a_load_balancer_neither_counts_polls_nor_waits_for_them(cluster: &mut TestClu
     eventually("no batch waits", PATIENCE, || {
         let stats =
             Connection::open(lb).unwrap().ask_until("stats connections\r\n", "END").unwrap();
-        stats.contains(&"STAT waiting_sent 0".to_owned()).then_some(()).ok_or(stats.join("\n"))
+        stats.contains(&"STAT waiting_sent 0".to_owned()).ok_or(stats.join("\n"))
     });
     let began = std::time::Instant::now();
     cluster.stop_lb();

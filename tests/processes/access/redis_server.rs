@@ -118,7 +118,7 @@ fn slow_requests_are_logged_with_their_keys_only_on_request() {
         // The log has only ten such lines in a second.
         support::eventually("a slow request is logged", support::cluster::PATIENCE, || {
             client.ask("APPEND session:TOKEN x");
-            host.output().contains("\"append\"").then_some(()).ok_or_else(|| host.output())
+            host.output().contains("\"append\"").ok_or_else(|| host.output())
         });
         host.stop(SIGTERM);
         assert_eq!(host.output().contains("TOKEN"), hides == "no", "{}", host.output());

@@ -57,7 +57,7 @@ impl Host {
             let out = self.store("status --json").out;
             let status: Value = out.parse().map_err(|_| out.clone())?;
             let servers = status["servers"].as_object().unwrap().values();
-            (servers.filter(|it| it["vote"] == "voter").count() == count).then_some(()).ok_or(out)
+            (servers.filter(|it| it["vote"] == "voter").count() == count).ok_or(out)
         });
     }
 }

@@ -245,7 +245,7 @@ fn writes_count_once_through_failovers_of_the_source() {
     eventually("the replica has all writes", PATIENCE, || {
         let role = source.connect(primary).ask("ROLE");
         let applied = role.trim_end_matches(']').rsplit(':').next().unwrap().parse::<u64>();
-        applied.is_ok_and(|applied| applied >= offset).then_some(()).ok_or(role)
+        applied.is_ok_and(|applied| applied >= offset).ok_or(role)
     });
     let mut cut_off = source.connect(primary);
     play(&mut cut_off, "CONFIG SET masterauth wrong; CLIENT KILL TYPE master");

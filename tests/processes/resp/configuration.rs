@@ -27,7 +27,7 @@ fn read(home: &Background, name: &str) -> String {
 fn await_finding(home: &Background, id: &str, is_there: bool) {
     eventually(id, PATIENCE, || {
         let status = home.store("status --json").out;
-        (status.contains("findings") && status.contains(id) == is_there).then_some(()).ok_or(status)
+        (status.contains("findings") && status.contains(id) == is_there).ok_or(status)
     });
 }
 

@@ -19,7 +19,7 @@ fn await_spin(client: &mut Redis, shown: &str) {
     let wanted = format!("[running_script, [name, spin, command, [{shown}], duration_ms, :");
     eventually("the function runs", PATIENCE, || {
         let stats = client.ask("FUNCTION STATS");
-        stats.starts_with(&wanted).then_some(()).ok_or(stats)
+        stats.starts_with(&wanted).ok_or(stats)
     });
 }
 

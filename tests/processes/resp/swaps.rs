@@ -86,7 +86,7 @@ fn high_databases_support_blocking_watch_and_notifications() {
     waiter.send(pipeline("BLPOP jobs 0")).unwrap();
     eventually("the client waits", PATIENCE, || {
         let info = writer.ask("INFO clients");
-        info.contains("blocked_clients:1").then_some(()).ok_or(info)
+        info.contains("blocked_clients:1").ok_or(info)
     });
     writer.expect(&[
         ("SELECT 17", "+OK"),

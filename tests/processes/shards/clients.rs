@@ -18,7 +18,7 @@ const ABORTED: &str = "-EXECABORT Transaction discarded because of previous erro
 fn await_parts(client: &mut Redis, line: &str, parts: &[&str]) {
     eventually(&format!("{line} has {parts:?}"), PATIENCE, || {
         let reply = client.ask(line);
-        parts.iter().all(|part| reply.contains(part)).then_some(()).ok_or(reply)
+        parts.iter().all(|part| reply.contains(part)).ok_or(reply)
     });
 }
 

@@ -250,6 +250,6 @@ fn node_commands_act_on_the_chosen_shard(run: &Recorder) {
     run.store("up --servers 1").expect(0);
     eventually("shard 3 serves again", PATIENCE, || {
         let listed = run.client("list");
-        (listed.out == "bar\nc\nfoo\n").then_some(()).ok_or(listed.err)
+        (listed.out == "bar\nc\nfoo\n").ok_or(listed.err)
     });
 }

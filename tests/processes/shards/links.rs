@@ -73,7 +73,7 @@ fn an_empty_cluster_that_is_greeted_in_place_of_a_shard_serves_no_keys() {
     deployment.add_cluster("second", 2);
     eventually("the greeting takes effect", PATIENCE, || {
         let reply = deployment.connect(2).ask("GET foo");
-        reply.starts_with(VACANT).then_some(()).ok_or(reply)
+        reply.starts_with(VACANT).ok_or(reply)
     });
     deployment.0.store("config --dir second set cluster-enabled no").expect(0);
     deployment.connect(2).expect(&[("GET foo", "nil")]);
@@ -95,7 +95,7 @@ fn up_does_not_serve_a_lost_shard_as_an_empty_cluster() {
     // The empty cluster must not pass for one that has never been sharded.
     eventually("the greeting is recorded", PATIENCE, || {
         let status = deployment.0.store("status --json --dir store-data/shard-2").out;
-        status.contains("is_lost_shard").then_some(()).ok_or(status)
+        status.contains("is_lost_shard").ok_or(status)
     });
     for action in ["remove --above 1", &format!("form {}", deployment.address(2))] {
         let line = format!("shards {action} --dir store-data/shard-2");
@@ -116,7 +116,7 @@ fn a_started_shard_serves_without_the_others_only_after_the_timeout() {
             scope.spawn(move || {
                 eventually("the shard serves", PATIENCE, || {
                     let reply = Redis::open(address).unwrap().ask("SET foo 1");
-                    (reply == "+OK").then_some(()).ok_or(reply)
+                    (reply == "+OK").ok_or(reply)
                 });
                 assert!(began.elapsed() >= SHARD_START_TIMEOUT, "{address} served too early");
             });
@@ -134,7 +134,7 @@ fn up_waits_for_a_load_balancer_that_stalls_while_its_servers_register() {
     thread::scope(|scope| {
         scope.spawn(|| {
             eventually("the second shard's server starts", PATIENCE, || {
-                home.home().join("shard-2/srv-1").exists().then_some(()).ok_or(String::new())
+                home.home().join("shard-2/srv-1").exists().ok_or(String::new())
             });
             let lb = deployment.lb_pid("store-data/shard-2");
             signal(lb, Signal::SIGSTOP);

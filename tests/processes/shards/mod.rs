@@ -218,7 +218,7 @@ fn the_other_shards_serve_while_one_is_down() {
     eventually("the metrics show the shard as down", PATIENCE, || {
         let metrics = http::get(dashboard, "/metrics").unwrap().body;
         let lines = ["store_shard_serving{shard=\"1\"} 1", "store_shard_serving{shard=\"2\"} 0"];
-        lines.iter().all(|line| metrics.contains(line)).then_some(()).ok_or(metrics)
+        lines.iter().all(|line| metrics.contains(line)).ok_or(metrics)
     });
     let mut client = deployment.connect(1);
     client.expect(&[("SET bar 1", "+OK"), ("GET foo", &deployment.moved_foo(2))]);
@@ -241,7 +241,7 @@ fn status_reports_shards_with_different_users_or_settings() {
     deployment.connect(2).expect(&[("ACL SETUSER app on >secret ~* +@read", "+OK")]);
     eventually("both differences", PATIENCE, || {
         let cause = deployment.await_finding("shards-differ");
-        (cause.contains("memory") && cause.contains("users")).then_some(()).ok_or(cause)
+        (cause.contains("memory") && cause.contains("users")).ok_or(cause)
     });
 }
 
@@ -326,7 +326,7 @@ fn write_until_down(address: SocketAddr) -> usize {
         let mut client = Redis::open(address).map_err(|it| it.to_string())?;
         let reply = client.ask("SET foo lost");
         acknowledged += usize::from(reply == "+OK");
-        reply.starts_with("-CLUSTERDOWN").then_some(()).ok_or(reply)
+        reply.starts_with("-CLUSTERDOWN").ok_or(reply)
     });
     acknowledged
 }

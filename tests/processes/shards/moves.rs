@@ -150,7 +150,7 @@ fn a_move_notifies_blocked_subscribed_caching_and_watching_clients() {
     watcher.expect(&[("WATCH foo", "+OK")]);
     eventually("the worker waits", PATIENCE, || {
         let clients = watcher.ask("INFO clients");
-        clients.contains("blocked_clients:1").then_some(()).ok_or(clients)
+        clients.contains("blocked_clients:1").ok_or(clients)
     });
 
     deployment.0.store(&format!("{MOVE_FOO} 1")).expect(0);
@@ -215,7 +215,7 @@ fn a_target_that_evicts_refuses_a_move_before_evicting_or_completes_it() {
     home.store(&line).expect(0);
     eventually("the target is within its limit again", PATIENCE, || {
         let kept = target.call(&["EVAL", "return #redis.call('KEYS', '{foo}*')", "0"]);
-        (1..=42).contains(&kept[1..].parse::<u32>().unwrap()).then_some(()).ok_or(kept)
+        (1..=42).contains(&kept[1..].parse::<u32>().unwrap()).ok_or(kept)
     });
 }
 
@@ -309,7 +309,7 @@ fn a_move_waits_for_its_target_and_can_be_cancelled() {
         eventually("the move shows", PATIENCE, || {
             let status = deployment.0.store("status").out;
             let line = "moving the slots 12182 to shard 1: 0%, waiting for shard 1";
-            status.contains(line).then_some(()).ok_or(status)
+            status.contains(line).ok_or(status)
         });
         assert!(source.ask("FLUSHALL").contains("slots are moving"));
         source.expect(&[("INCR foo", ":2")]);
@@ -317,7 +317,7 @@ fn a_move_waits_for_its_target_and_can_be_cancelled() {
         let cancelling = scope.spawn(|| deployment.0.store("shards cancel"));
         eventually("the plan is gone", PATIENCE, || {
             let status = deployment.0.store("status").out;
-            (!status.contains("is moving")).then_some(()).ok_or(status)
+            (!status.contains("is moving")).ok_or(status)
         });
         deployment.connect(1).expect(&[("SCRIPT KILL", "+OK")]);
         cancelling.join().unwrap().expect(0).says("The moves are cancelled");
@@ -338,7 +338,7 @@ fn a_move_ends_only_after_the_standby_of_its_target_has_caught_up() {
         let moving = scope.spawn(|| home.store(&format!("{MOVE_FOO} 1")));
         eventually("the move waits", PATIENCE, || {
             let status = home.store("status").out;
-            status.contains("its standbys are behind").then_some(()).ok_or(status)
+            status.contains("its standbys are behind").ok_or(status)
         });
         // Clients do not wait for the standby.
         deployment.await_reply(1, "GET foo", "1");

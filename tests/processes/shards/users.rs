@@ -12,7 +12,7 @@ impl Deployment {
     pub(super) fn await_difference(&self, setting: &str) {
         eventually(setting, PATIENCE, || {
             let cause = self.await_finding("shards-differ");
-            cause.contains(setting).then_some(()).ok_or(cause)
+            cause.contains(setting).ok_or(cause)
         });
     }
 
@@ -21,7 +21,7 @@ impl Deployment {
         eventually("the shards agree", PATIENCE, || {
             let status = self.0.store("status --json").expect(0).out;
             let agree = !status.contains("shards-differ") && !status.contains("shard-down");
-            agree.then_some(()).ok_or(status)
+            agree.ok_or(status)
         });
     }
 

@@ -52,7 +52,7 @@ fn port_of(shard: u64) -> u16 {
 /// Returns the first slot, last slot and shard of each range in a shard's `CLUSTER SLOTS`.
 fn slots_at(stored: &Stored, shard: u64, login: Option<&str>) -> Value {
     let slots = Exchange { words: &json!(["CLUSTER", "SLOTS"]), reply: &Value::Null };
-    let requests = [login.map(pipeline).unwrap_or_default(), slots.request()].concat();
+    let requests = [login.map_or_default(pipeline), slots.request()].concat();
     let replies = stored.ask(port_of(shard), requests);
     let mut replies = replies.strip_prefix(b"+OK\r\n").unwrap_or(&replies);
     let ranges = if replies.is_empty() { Value::Null } else { slots.take_reply(&mut replies) };
@@ -76,7 +76,7 @@ fn assert_shards(stored: &Stored, expected: &Value, name: &str, login: Option<&s
         });
         let size = format!(":{}\r\n", part(shard)[0][1]);
         eventually("the shard has only its own keys", PATIENCE, || {
-            let requests = [login.map(pipeline).unwrap_or_default(), pipeline("DBSIZE")].concat();
+            let requests = [login.map_or_default(pipeline), pipeline("DBSIZE")].concat();
             let replies = String::from_utf8(stored.ask(port_of(shard), requests)).unwrap();
             if replies.contains(&size) { Ok(()) } else { Err(replies) }
         });

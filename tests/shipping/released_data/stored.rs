@@ -151,7 +151,7 @@ impl Stored {
 
     /// Asserts the replies of one part at a TCP port.
     pub(super) fn assert_replies_at(&self, port: u16, login: Option<&str>, part: &Value) {
-        let mut requests = login.map(pipeline).unwrap_or_default();
+        let mut requests = login.map_or_default(pipeline);
         requests.extend(Exchange::all(part).flat_map(|exchange| exchange.request()));
         let mut replies = &self.ask(port, requests)[..];
         if login.is_some() {

@@ -45,7 +45,7 @@ fn wait_at(node: SocketAddr, name: &str) -> Vec<(Redis, String)> {
         client.send(line.replace('@', name) + "\r\n").unwrap();
         eventually(&format!("{line} blocks"), PATIENCE, || {
             let listed = answer(node, &["CLIENT", "LIST", "ID", &id[1..]]);
-            listed.contains("flags=b").then_some(()).ok_or(listed)
+            listed.contains("flags=b").ok_or(listed)
         });
         clients.push((client, reply.replace('@', name)));
     }
@@ -90,7 +90,7 @@ fn blocked_clients_are_served_across_old_and_new_nodes() {
     // A new cluster begins in format 1, whose checkpoints have no history for the watches.
     eventually("the release's format", PATIENCE, || {
         let format = upgrade.number(&upgrade.cluster.leader()?, "format_version")?;
-        (format == u64::from(LAST.format)).then_some(()).ok_or(format!("format {format}"))
+        (format == u64::from(LAST.format)).ok_or(format!("format {format}"))
     });
     assert_eq!(answer(upgrade.cluster.lb_client(), &["SET", "first", "entry"]), "+OK");
     for server in SERVERS {

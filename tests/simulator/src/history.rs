@@ -283,6 +283,6 @@ pub(crate) fn prefix_of(key: Key) -> Bytes {
 
 /// The key with this name in database 0.
 pub(crate) fn key_of(name: &[u8]) -> Option<Key> {
-    let name = name.strip_suffix(b".lock").unwrap_or(name);
+    let name = name.trim_suffix(b".lock");
     std::str::from_utf8(name.strip_prefix(b"k")?).ok()?.split_once('/')?.1.parse().ok()
 }

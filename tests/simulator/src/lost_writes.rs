@@ -81,7 +81,7 @@ impl World {
         let Some(first) = disk.lose_batch() else { return };
         let hit = if rng.chance(300) { disk.damage(rng) } else { None };
         self.out.watch.trace.note(|| {
-            let hit = hit.map(|what| format!(", and {what}")).unwrap_or_default();
+            let hit = hit.map_or_default(|what| format!(", and {what}"));
             format!("h{host} has not stored what it has written from entry {first} on{hit}")
         });
         if rng.chance(700) {

@@ -292,7 +292,7 @@ impl TestCluster {
             let others: Vec<_> = others.map(Process::pid).collect();
             others.iter().for_each(|pid| signal(*pid, Signal::SIGSTOP));
             eventually("the followers stand still", PATIENCE, || {
-                others.iter().all(|pid| is_stopped(*pid)).then_some(()).ok_or_else(String::new)
+                others.iter().all(|pid| is_stopped(*pid)).ok_or_else(String::new)
             });
             if self.connect(&leader).stats().unwrap()["raft_role"] == "leader" {
                 return Ok((leader, others));

@@ -43,7 +43,7 @@ impl Following {
     pub fn frozen(&self, meanwhile: impl FnOnce()) {
         let pid = self.child.id();
         signal(pid, Signal::SIGSTOP);
-        eventually("it stops", PATIENCE, || is_stopped(pid).then_some(()).ok_or_else(String::new));
+        eventually("it stops", PATIENCE, || is_stopped(pid).ok_or_else(String::new));
         meanwhile();
         signal(pid, Signal::SIGCONT);
     }

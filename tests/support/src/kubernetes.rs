@@ -79,7 +79,7 @@ fn text(yaml: &Yaml) -> &str {
 }
 
 fn list(yaml: &Yaml) -> std::slice::Iter<'_, Yaml> {
-    yaml.as_vec().map(Vec::as_slice).unwrap_or_default().iter()
+    yaml.as_vec().map_or_default(Vec::as_slice).iter()
 }
 
 fn container(workload: &Yaml) -> &Yaml {

@@ -16,7 +16,7 @@ impl TestCluster {
     pub fn voters(&self) -> BTreeMap<String, Option<bool>> {
         let stats = Connection::open(self.lb_client()).unwrap().stats().unwrap();
         let servers = stats.iter().filter_map(|(key, value)| {
-            let name = key.strip_prefix("server.")?.strip_suffix(".voter")?;
+            let name = key.strip_circumfix("server.", ".voter")?;
             Some((name.to_owned(), value.parse::<u8>().ok().map(|votes| votes == 1)))
         });
         servers.collect()
@@ -28,7 +28,7 @@ impl TestCluster {
             let found = self.voters();
             let voting = found.iter().filter(|(_, votes)| **votes == Some(true));
             let voting: Vec<_> = voting.map(|(name, _)| name.as_str()).collect();
-            (voting == names).then_some(()).ok_or_else(|| format!("{found:?}"))
+            (voting == names).ok_or_else(|| format!("{found:?}"))
         });
     }
 

@@ -163,6 +163,6 @@ pub fn subscriber(node: SocketAddr, channel: &str) -> Redis {
 pub fn await_count(client: &mut Redis, channel: &str, count: usize) {
     eventually("the count of subscribers", PATIENCE, || {
         let reply = client.call(&["PUBSUB", "NUMSUB", channel]);
-        (reply == format!("[{channel}, :{count}]")).then_some(()).ok_or(reply)
+        (reply == format!("[{channel}, :{count}]")).ok_or(reply)
     });
 }

@@ -80,7 +80,7 @@ impl ValkeyCluster {
     pub fn await_reply(&self, node: SocketAddr, line: &str, text: &str) {
         eventually(&format!("{node} replies to {line} with {text}"), PATIENCE, || {
             let reply = self.connect(node).ask(line);
-            reply.contains(text).then_some(()).ok_or(reply)
+            reply.contains(text).ok_or(reply)
         });
     }
 

@@ -42,7 +42,7 @@ async fn collect(
 ) -> Result<Rows, ApiError> {
     let choice = Some(choice.trim()).filter(|choice| !choice.is_empty());
     let choice = choice.map(str::parse::<ShardId>).transpose().map_err(invalid)?;
-    let shards = node.status().await.map(|status| status.shards).unwrap_or_default();
+    let shards = node.status().await.map_or_default(|status| status.shards);
     let chosen = shards.iter().filter(|shard| choice.is_none_or(|id| id == shard.id));
     let mut chosen = Vec::from_iter(chosen.map(|shard| (Some(shard.id), shard.is_own)));
     match choice {

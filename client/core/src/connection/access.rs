@@ -279,13 +279,13 @@ impl Access {
     /// stores them as items.
     #[doc(hidden)]
     pub fn logins(&self) -> Vec<Vec<u8>> {
-        self.user.as_ref().map(User::requests).unwrap_or_default()
+        self.user.as_ref().map_or_default(User::requests)
     }
 
     /// Returns the names and passwords to try with Redis's `AUTH`, in order. A name may be empty.
     #[doc(hidden)]
     pub fn passwords(&self) -> Vec<(String, String)> {
-        self.user.as_ref().map(User::passwords).unwrap_or_default()
+        self.user.as_ref().map_or_default(User::passwords)
     }
 
     /// Records which of the [`logins`](Self::logins) was accepted, so that it is tried first from

@@ -256,7 +256,7 @@ impl Executor<'_, '_> {
                 read(&mut file).map_err(file_error)?
             }
             (None, Some(dash)) if dash == "-" && !self.is_shell => read(&mut self.console.stdin)?,
-            (None, value_arg) => return Ok(Some(value_arg.map(bytes).unwrap_or_default())),
+            (None, value_arg) => return Ok(Some(value_arg.map_or_default(bytes))),
         };
         Ok((value.len() <= limit).then_some(value))
     }

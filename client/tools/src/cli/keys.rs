@@ -81,7 +81,7 @@ async fn next_key(listings: &mut [Keys<'_>]) -> Result<Option<(Vec<u8>, ItemType
 impl Executor<'_, '_> {
     /// Prints the keys in byte order, one per line.
     pub(super) async fn list(&mut self, args: &ListArgs) -> Result<u8, Stop> {
-        let prefix = args.prefix.as_ref().map(bytes).unwrap_or_default();
+        let prefix = args.prefix.as_ref().map_or_default(bytes);
         let shards = self.database.shards(&prefix).await?;
         let mut listings = Vec::new();
         for shard in shards.iter() {

@@ -162,7 +162,7 @@ pub(crate) struct StoreArgs {
 
 impl StoreArgs {
     pub(super) fn key(&self) -> Vec<u8> {
-        self.key_option.as_ref().or(self.key.as_ref()).map(bytes).unwrap_or_default()
+        self.key_option.as_ref().or(self.key.as_ref()).map_or_default(bytes)
     }
 
     /// Returns the value given on the command line.
@@ -205,7 +205,7 @@ impl DeleteArgs {
     }
 
     pub(super) fn key(&self) -> Vec<u8> {
-        self.key_option.as_ref().or(self.key.as_ref()).map(bytes).unwrap_or_default()
+        self.key_option.as_ref().or(self.key.as_ref()).map_or_default(bytes)
     }
 }
 

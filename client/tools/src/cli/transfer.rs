@@ -28,7 +28,7 @@ pub(super) fn dump(
     database: &Database,
     console: &mut Console<'_>,
 ) -> Result<u8, Stop> {
-    let prefix = args.prefix.as_ref().map(bytes).unwrap_or_default();
+    let prefix = args.prefix.as_ref().map_or_default(bytes);
     let shards = runtime.block_on(database.shards(&prefix))?;
     let mut total = prefix.is_empty().then_some(0);
     for shard in shards.iter().filter(|_| prefix.is_empty()) {

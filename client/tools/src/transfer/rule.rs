@@ -97,7 +97,7 @@ impl WriteRule {
 
     /// Returns the tokens that other clients received during the transfer, in ascending order.
     pub(super) fn foreign_tokens(&self) -> Vec<RangeInclusive<u64>> {
-        let mut ranges = self.foreign.as_ref().map(|it| locked(it).clone()).unwrap_or_default();
+        let mut ranges = self.foreign.as_ref().map_or_default(|it| locked(it).clone());
         ranges.sort_by_key(|range| *range.start());
         ranges
     }

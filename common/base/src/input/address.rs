@@ -72,7 +72,7 @@ impl Address {
                     "`{input}` is an address for {scheme}, which is not used here"
                 ));
             }
-            Some((_, host_port)) => host_port.strip_suffix('/').unwrap_or(host_port),
+            Some((_, host_port)) => host_port.trim_suffix('/'),
             None => input,
         };
         let Some((host, port)) = split(host_port).filter(|(host, _)| is_host(host)) else {

@@ -192,7 +192,7 @@ pub fn copy_path(path: &Path) -> PathBuf {
 
 /// Returns the directory that contains `path`.
 pub fn parent_dir(path: &Path) -> &Path {
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    let dir = path.parent().filter(|dir| !dir.is_empty());
     dir.unwrap_or(Path::new("."))
 }
 

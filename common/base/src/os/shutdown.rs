@@ -66,5 +66,5 @@ pub fn report_failure() {
 /// Returns the choice made by the first shutdown request.
 #[must_use]
 pub fn final_save() -> FinalSave {
-    locked(&REQUESTS).first().map(|it| it.save).unwrap_or_default()
+    locked(&REQUESTS).first().map_or_default(|it| it.save)
 }

@@ -155,7 +155,7 @@ fn server_down(status: &Status, name: &str, was_stopped: bool) -> Finding {
         true => ("it was stopped", ""),
         false => ("it is silent", "look at the end of its server.log, then "),
     };
-    let place = status.host_of(name).map(|ip| format!("on its host, {ip}: ")).unwrap_or_default();
+    let place = status.host_of(name).map_or_default(|ip| format!("on its host, {ip}: "));
     let cause = format!("{name} is down: {how}");
     // If another server has taken over the name, `removesrv` would remove that successor, so do not
     // suggest it. The leader removes the old server by itself.
@@ -208,7 +208,7 @@ fn add_server_advice(status: &Status) -> String {
     if !status.is_on_several_hosts() {
         return "add a server with `store addsrv`".to_owned();
     }
-    let lb = status.lb.as_ref().map(|lb| format!(" {}", lb.peer)).unwrap_or_default();
+    let lb = status.lb.as_ref().map_or_default(|lb| format!(" {}", lb.peer));
     format!(
         "start a server on a host where none runs (to add a new one, use addsrv with \
              --cip, --sip and --join{lb})"

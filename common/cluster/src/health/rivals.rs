@@ -25,7 +25,7 @@ fn finding(rival: &StoppedRival) -> Finding {
         "after a recovery, the rival cluster {cluster} has yielded: {server} on {host} \
              {has} that this cluster lacks"
     );
-    let after = shared_index.map(|index| format!(" after entry {index}")).unwrap_or_default();
+    let after = shared_index.map_or_default(|index| format!(" after entry {index}"));
     let first = match (writes, uncounted_entries) {
         (0, 0) => "let its hosts join with empty data directories".to_owned(),
         _ => format!(

@@ -529,7 +529,7 @@ fn decode_ordered(bytes: &[u8]) -> f64 {
 fn encode_compact(score: f64) -> SmallVec<u8, ORDERED_BYTES> {
     let integer = score as i64;
     let zigzag = (integer << 1 ^ integer >> 63).cast_unsigned();
-    let length = (u64::BITS - zigzag.leading_zeros()).div_ceil(8) as usize;
+    let length = zigzag.bit_width().div_ceil(8) as usize;
     match integer as f64 == score && length < ORDERED_BYTES {
         true => SmallVec::inline_with_length(zigzag.to_le_bytes(), length),
         false => encode_ordered(score).into(),

@@ -109,8 +109,7 @@ pub(super) fn certificate_gap(
     };
     // rustls formats addresses like `IpAddress(10.0.0.1)`. Some of its IPv6 addresses cannot be
     // parsed.
-    let mut addresses =
-        presented.iter().filter_map(|it| it.strip_prefix("IpAddress(")?.strip_suffix(')'));
+    let mut addresses = presented.iter().filter_map(|it| it.strip_circumfix("IpAddress(", ')'));
     Some(match addresses.all(|it| it.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())) {
         true => CertificateGap::OnlyNames,
         false => CertificateGap::OtherAddresses,

@@ -121,7 +121,7 @@ impl UnixSocketFile {
 }
 
 fn is_missing(dir: &Path) -> bool {
-    !dir.as_os_str().is_empty() && matches!(dir.try_exists(), Ok(false))
+    !dir.is_empty() && matches!(dir.try_exists(), Ok(false))
 }
 
 fn new_socket() -> io::Result<Socket> {

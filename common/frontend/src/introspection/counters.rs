@@ -335,7 +335,7 @@ impl Counters {
             waiters: self.waiters(),
             subscribers: self.subscribers(),
             refused_replica: self.refused_replica(),
-            ..access.map(|access| access.vitals()).unwrap_or_default()
+            ..access.map_or_default(|access| access.vitals())
         }
     }
 
@@ -381,7 +381,7 @@ impl Counters {
     /// Returns the directives of the port's host that clients have overridden.
     pub fn overridden(&self) -> Vec<Conflict> {
         let access = locked(&self.access).upgrade();
-        access.map(|it| it.overridden(&it.settings())).unwrap_or_default()
+        access.map_or_default(|it| it.overridden(&it.settings()))
     }
 
     /// Returns why the port rejects all clients, if its node cannot comply with the cluster's

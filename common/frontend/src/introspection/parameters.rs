@@ -144,8 +144,7 @@ impl Parameters<'_> {
         let default = self.access.accounts().and_then(|all| all.get(DEFAULT_USER.as_bytes()));
         let hashes = default
             .filter(|_| self.user.scope.has_all_permissions())
-            .map(|it| it.passwords)
-            .unwrap_or_default();
+            .map_or_default(|it| it.passwords);
         self.known_passwords()
             .into_iter()
             .find(|it| hashes.contains(&Password::of(it)))

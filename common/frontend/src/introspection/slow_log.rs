@@ -238,7 +238,7 @@ mod tests {
                 panic!("{line}")
             };
             let (command, key, bytes) = describe(&request);
-            (command, key.map(Bytes::copy_from_slice).unwrap_or_default(), bytes)
+            (command, key.map_or_default(Bytes::copy_from_slice), bytes)
         };
         for (line, command, key, bytes) in [
             ("set a 0 0 3\r\nxyz", "set", "a", Some(3)),

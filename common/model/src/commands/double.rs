@@ -29,7 +29,7 @@ fn read(word: &[u8]) -> Option<(f64, bool)> {
         return Some((integer as f64, true));
     }
     let text = str::from_utf8(word).ok()?;
-    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let unsigned = text.trim_prefix(['+', '-']);
     let (number, digits) = match unsigned.split_at_checked(2) {
         Some(("0x" | "0X", rest)) => {
             let (digits, power) = rest.split_once(['p', 'P']).unwrap_or((rest, "0"));
@@ -49,7 +49,7 @@ fn read(word: &[u8]) -> Option<(f64, bool)> {
 /// `power`.
 fn hexadecimal(digits: &str, power: &str) -> Option<f64> {
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    let unsigned = power.strip_prefix(['+', '-']).unwrap_or(power);
+    let unsigned = power.trim_prefix(['+', '-']);
     let is_decimal = !unsigned.is_empty() && unsigned.bytes().all(|byte| byte.is_ascii_digit());
     if !is_decimal || whole.len() + fraction.len() == 0 {
         return None;

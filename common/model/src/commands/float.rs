@@ -226,7 +226,7 @@ impl Float {
 
 /// Returns whether `text` starts with a minus sign, and the text without its sign.
 fn split_sign(text: &str) -> (bool, &str) {
-    (text.starts_with('-'), text.strip_prefix(['-', '+']).unwrap_or(text))
+    (text.starts_with('-'), text.trim_prefix(['-', '+']))
 }
 
 /// An arbitrary-precision natural number that adds the cost of its operations to `work_bytes`.

@@ -392,7 +392,7 @@ impl Layout {
         contents: impl FnOnce() -> Contents,
     ) -> Result<(), String> {
         use Stage::{Active, Proposed, Removed, Reserved, Suspended};
-        let require = |condition: bool, why: &str| condition.then_some(()).ok_or(why.to_owned());
+        let require = |condition: bool, why: &str| condition.ok_or(why.to_owned());
         let Some(new) = new else {
             return require(
                 !old.is_some_and(Layout::is_established),

@@ -249,7 +249,7 @@ fn catch_up(layouts: &Layouts, known: &Layout) -> Option<Layout> {
 fn require_no_slots(id: ShardId, layouts: &Layouts, known: &Layout) -> Result<(), String> {
     let owned = known.slots.slots_of(id);
     if layouts.contains_key(&id) {
-        return owned.is_empty().then_some(()).ok_or_else(|| {
+        return owned.is_empty().ok_or_else(|| {
             format!(
                 "cannot remove shard {id}, because it has received slots in the meantime: repeat \
                  this command to move them away"
@@ -267,7 +267,7 @@ fn require_no_slots(id: ShardId, layouts: &Layouts, known: &Layout) -> Result<()
     let effects = effects.into_iter().filter(|(slots, _)| !slots.is_empty());
     let effects =
         Vec::from_iter(effects.map(|(slots, effect)| format!("the slots {slots} {effect}")));
-    effects.is_empty().then_some(()).ok_or_else(|| {
+    effects.is_empty().ok_or_else(|| {
         format!(
             "shard {id} is unreachable and may have slots: start it or restore its backup, and repeat \
              this command. If it is permanently lost, run `store shards remove {id} --accept-loss`, \

@@ -171,7 +171,7 @@ impl Topology {
     /// times are 0.
     fn node_line(&self, shard: &ShardNodes, node: &NodeName) -> String {
         let NodeName { address, ip, port, .. } = node;
-        let hostname = node.hostname.as_ref().map(|name| format!(",{name}")).unwrap_or_default();
+        let hostname = node.hostname.as_ref().map_or_default(|name| format!(",{name}"));
         let myself = if *address == self.own { "myself," } else { "" };
         let (role, master, slots) = match shard.is_master(node) {
             true => ("master", "-".to_owned(), &shard.slots[..]),

@@ -149,7 +149,7 @@ impl Deployment {
         let shard = format!("shard {id} at {}", self.hosts[&id][0]);
         match error {
             TransactionError::Failed(why) => {
-                Failure::refused(format!("{shard}: {}", why.strip_prefix("ERR ").unwrap_or(why)))
+                Failure::refused(format!("{shard}: {}", why.trim_prefix("ERR ")))
             }
             other => Failure::unreachable(format!(
                 "{shard}: {other}; repeat this command once the shard is available"

@@ -169,7 +169,7 @@ fn check_key(target: &Target, status: &Status, key: &ClusterKey) -> CommandResul
         };
         endpoint.close().await;
         let is_lb = matches!(party, Party::LoadBalancer { .. });
-        is_lb.then_some(()).ok_or_else(|| "the node there is not a load balancer".to_owned())
+        is_lb.ok_or_else(|| "the node there is not a load balancer".to_owned())
     })?;
     greeted.map_err(|why| {
         Failure::refused(format!(
@@ -243,7 +243,7 @@ async fn carry_out(targets: &[Target], statuses: &[Status], request: Request) ->
             };
             let candidate = &mut candidates[index];
             let token = Layout::token(candidate.layout.as_ref());
-            let json = layout.as_ref().map(Layout::to_string).unwrap_or_default();
+            let json = layout.as_ref().map_or_default(Layout::to_string);
             match clients[index].command([SET_LAYOUT, &token, &json]).await {
                 Ok(_) => candidate.layout = layout,
                 // The layout has changed since it was read, so plan again.
@@ -279,7 +279,7 @@ async fn read(
     let with_port = |name| format!("{name}:{}", hosts[0].peer.port());
     Ok(Candidate {
         label: target.label.clone(),
-        cluster: status.cluster.map(|id| id.to_string()).unwrap_or_default(),
+        cluster: status.cluster.map_or_default(|id| id.to_string()),
         names: target.host_name.iter().map(with_port).collect(),
         hosts,
         layout,
@@ -322,7 +322,7 @@ fn request_failure(target: &Target, error: &TransactionError) -> Failure {
     let label = &target.label;
     match error {
         TransactionError::Failed(why) => {
-            let why = why.strip_prefix("ERR ").unwrap_or(why);
+            let why = why.trim_prefix("ERR ");
             Failure::refused(format!("{label} cannot become a shard: {why}"))
         }
         other => Failure::unreachable(format!("{label}: {other}; repeat this command to continue")),

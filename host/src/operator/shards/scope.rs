@@ -87,11 +87,7 @@ impl Scope {
     /// Returns the text that begins a line of output about `shard`, such as `Shard 2: `. It is
     /// empty if there is only one cluster.
     pub fn label(&self, shard: &Shard) -> String {
-        shard
-            .id
-            .filter(|_| self.has_several())
-            .map(|id| format!("Shard {id}: "))
-            .unwrap_or_default()
+        shard.id.filter(|_| self.has_several()).map_or_default(|id| format!("Shard {id}: "))
     }
 
     /// Runs `change` on all clusters concurrently, and returns the results in the order of

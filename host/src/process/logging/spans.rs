@@ -467,7 +467,7 @@ mod tests {
     /// `OTEL_EXPORTER_OTLP_X`.
     fn read(set: &[(&str, &str)]) -> (Option<Collector>, String) {
         let get = |name: &str| {
-            let short = name.strip_prefix("OTEL_EXPORTER_OTLP").unwrap_or(name);
+            let short = name.trim_prefix("OTEL_EXPORTER_OTLP");
             let mut all = [("_ENDPOINT", "http://c:4318")].into_iter().chain(set.iter().copied());
             all.rfind(|(name, _)| *name == short).map(|(_, value)| value.to_owned())
         };

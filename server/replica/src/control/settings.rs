@@ -440,7 +440,7 @@ impl SettingsHandler<'_> {
     fn require_leader(&self) -> Result<(), OrderOutcome> {
         let pending =
             || OrderOutcome::Pending(format!("{} does not lead", self.driver.process().info.name));
-        leads_with_all_applied(self.driver).then_some(()).ok_or_else(pending)
+        leads_with_all_applied(self.driver).ok_or_else(pending)
     }
 }
 

@@ -82,7 +82,7 @@ fn caught(native: &Native<'_>, error: Value, line: Option<usize>) -> Result<Valu
             };
             let message = rest.splitn(2, |byte| *byte == b' ').last().unwrap_or(rest);
             let source = native.meter.source_name();
-            let location = line.map(|line| format!("{source}:{line}: ")).unwrap_or_default();
+            let location = line.map_or_default(|line| format!("{source}:{line}: "));
             native.new_string([location.as_bytes(), message].concat())
         }
         _ => Ok(error),

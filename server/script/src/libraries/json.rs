@@ -314,7 +314,7 @@ impl Decoder<'_> {
     /// Parses a number. Outside strict mode, this also accepts forms that JSON does not allow:
     /// `+1`, `0x10`, `nan` and `inf`.
     fn number(&self, word: &[u8]) -> Result<Option<f64>> {
-        let is_json = || match word.strip_prefix(b"-").unwrap_or(word) {
+        let is_json = || match word.trim_prefix(b"-") {
             [b'0', b'0'..=b'9' | b'x' | b'X', ..] => false,
             digits => matches!(digits, [b'0'..=b'9' | b'.', ..]),
         };

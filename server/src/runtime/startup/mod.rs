@@ -202,7 +202,7 @@ pub(crate) fn read(
         Decision::Refuse(why) => anyhow::bail!(
             "{}{why}. Restore the damaged files from a copy, or create a new cluster from a \
                  backup with `store restore`",
-            loss.map(|loss| format!("{loss}; ")).unwrap_or_default()
+            loss.map_or_default(|loss| format!("{loss}; "))
         ),
     };
     if is_checkpoint_lost {

@@ -534,7 +534,7 @@ impl Journal {
             self.names.keys().filter(|name| name.starts_with(from)).cloned().collect();
         for name in inside {
             if let (Some(id), Ok(rest)) = (self.names.remove(&name), name.strip_prefix(from)) {
-                let to = if rest.as_os_str().is_empty() { to.to_owned() } else { to.join(rest) };
+                let to = if rest.is_empty() { to.to_owned() } else { to.join(rest) };
                 self.names.insert(to, id);
             }
         }

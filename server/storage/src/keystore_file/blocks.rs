@@ -170,7 +170,7 @@ impl<'a, R: Read> BlockReader<'a, R> {
             }
             VERSIONS => {
                 let is_valid = history.as_mut().is_some_and(|it| it.restore_versions(body));
-                is_valid.then_some(()).ok_or("the versions of hashes cannot be decoded")?;
+                is_valid.ok_or("the versions of hashes cannot be decoded")?;
             }
             MESSAGES => {
                 take_event_id(&mut body)

@@ -208,7 +208,7 @@ impl LogOpener {
     pub fn open(self, options: LogOptions) -> Result<LogFile, LogError> {
         let LogOpener { dir, mut scan } = self;
         files::create_dir_all(&dir).context("cannot make", &dir)?;
-        if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+        if let Some(parent) = dir.parent().filter(|parent| !parent.is_empty()) {
             sync_dir(parent).context("cannot sync", parent)?;
         }
         for side in &scan.temp_files {

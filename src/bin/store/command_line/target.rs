@@ -70,10 +70,9 @@ impl Invocation {
     pub(crate) fn explicit_dir(&mut self) -> Option<PathBuf> {
         match &mut self.command {
             // `store recover` takes a server's directory, whose parent is the data directory.
-            Command::Recover(args) => args
-                .dir
-                .parent()
-                .map(|it| if it.as_os_str().is_empty() { ".".into() } else { it.to_owned() }),
+            Command::Recover(args) => {
+                args.dir.parent().map(|it| if it.is_empty() { ".".into() } else { it.to_owned() })
+            }
             other => {
                 other.data_dir().and_then(|it| it.dir.clone()).or(self.config.options.given(DIR))
             }
@@ -134,7 +133,7 @@ impl Invocation {
 
     /// Returns the value of `--lb`, or an empty list for commands without that option.
     pub(crate) fn lbs(&mut self) -> LbNames {
-        self.command.cluster_args().map(|it| it.lbs.clone()).unwrap_or_default()
+        self.command.cluster_args().map_or_default(|it| it.lbs.clone())
     }
 
     /// Points a read-only command at the only host running on this machine, if neither the options

@@ -57,7 +57,7 @@ pub(crate) fn run(args: &SettingsArgs, is_single: bool) -> CommandResult {
         return Ok(());
     }
     for (shard, status) in scope.shards().iter().zip(&statuses) {
-        let label = shard.id.map(|id| format!("Shard {id}: ")).unwrap_or_default();
+        let label = shard.id.map_or_default(|id| format!("Shard {id}: "));
         for Shown { name, value, source } in matching_settings(status, Some(name)) {
             say!("{label}{name}: {value} ({source})");
         }

@@ -124,7 +124,7 @@ async fn wait_for_exit(
             complain!("store: `store up` will start {name} again: {error}");
         }
         if local_pid.is_none() && !lb_sees_it {
-            let host = host.map(|host| format!(", {host}")).unwrap_or_default();
+            let host = host.map_or_default(|host| format!(", {host}"));
             return match node {
                 Some(_) => format!(
                     "{name} is removed. Its data stays: `store addsrv --name {name}` brings it back."

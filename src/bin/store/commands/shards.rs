@@ -186,7 +186,7 @@ fn find_deployment(cluster: &ClusterArgs) -> CommandResult<Deployment> {
 fn require_shard(deployment: &Deployment, id: ShardId) -> CommandResult {
     let ids = Vec::from_iter(deployment.ids().map(|id| id.to_string())).join(", ");
     let unknown = || Failure::refused(format!("there is no shard {id}; the shards are {ids}"));
-    deployment.ids().any(|known| known == id).then_some(()).ok_or_else(unknown)
+    deployment.ids().any(|known| known == id).ok_or_else(unknown)
 }
 
 fn named_targets(hosts: &[String], wait: Duration) -> CommandResult<Vec<Target>> {

@@ -92,7 +92,7 @@ impl CheckedNode {
             let is_lb = matches!(settings, Settings::LoadBalancer(_));
             let is_first = !several || (is_lb && !all.iter().any(CheckedNode::is_lb));
             let mut changed = changed.for_node(settings.kind(), is_first);
-            changed.set(LOG_FORMAT, settings.options().map(Record::log_format).unwrap_or_default());
+            changed.set(LOG_FORMAT, settings.options().map_or_default(Record::log_format));
             let checked = CheckedNode { node, settings, changed };
             checked.check(data_dir).map_err(|failure| checked.with_start_context(failure))?;
             all.push(checked);

@@ -92,7 +92,7 @@ pub(crate) fn run(args: &UserArgs, is_single: bool) -> CommandResult {
     scope.change(|shard| settings::change(&shard.cluster, plans[&shard.id].values.clone()))?;
 
     let Shard { id, settings: before, .. } = &scope.shards()[0];
-    let place = id.filter(|_| is_single).map(|id| format!("Shard {id}: ")).unwrap_or_default();
+    let place = id.filter(|_| is_single).map_or_default(|id| format!("Shard {id}: "));
     say!("{place}{name} {}.", plans[id].outcome);
     if let Some(warning) = args.prefix.as_ref().and_then(|it| prefix_warning(it.as_bytes())) {
         complain!("store: warning: {warning}. `store user set {name} --prefix PREFIX` changes it");

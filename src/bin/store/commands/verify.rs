@@ -224,7 +224,7 @@ impl Report {
 
     fn row(&self, finding: &Finding) -> Vec<String> {
         let short = finding.file.strip_prefix(&self.path).unwrap_or(&finding.file);
-        let name = if short.as_os_str().is_empty() { &finding.file } else { short };
+        let name = if short.is_empty() { &finding.file } else { short };
         let state = match finding.health {
             Health::Well => "well",
             Health::Damaged => "DAMAGED",

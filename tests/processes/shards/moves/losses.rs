@@ -53,7 +53,7 @@ fn move_past_standby(deployment: &Deployment, key: &str, shards: [u16; 2], dir: 
     plan_move(deployment, key, shards).unwrap();
     eventually("the move waits", PATIENCE, || {
         let status = home.store("status").out;
-        status.contains("its standbys are behind").then_some(()).ok_or(status)
+        status.contains("its standbys are behind").ok_or(status)
     });
 }
 

@@ -287,7 +287,7 @@ fn set_user(config: &PortConfig, settings: &mut ClusterSettings, name: &str, wri
     let password = PasswordHash::with_iterations(b"secret", &index.to_le_bytes(), NonZeroU32::MIN);
     let user =
         writes.map(|writes| StoredUser { name: name.into(), prefix: Vec::new(), writes, password });
-    let value = user.map(|user| user.to_string()).unwrap_or_default();
+    let value = user.map_or_default(|user| user.to_string());
     settings.apply(index, Change::of(Source::Options, &format!("user.{name}"), Some(value)));
     config.access.set_settings(&Arc::new(settings.clone()), true);
 }

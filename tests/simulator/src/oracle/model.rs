@@ -232,7 +232,7 @@ impl Model {
             Write::Touch { ends } | Write::Refresh { ends } => deadline(exptime(op, *ends), stamp),
             Write::Invalidate => deadline(exptime(op, false), stamp),
         };
-        let marks = old.map(|item| item.marks).unwrap_or_default();
+        let marks = old.map_or_default(|item| item.marks);
         let wins = matches!(write, Write::Refresh { .. }) && marks.stale && !marks.claimed;
         let marks = match write {
             Write::Invalidate => Marks { stale: true, claimed: false },

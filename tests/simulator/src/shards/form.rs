@@ -86,7 +86,7 @@ impl Operator {
             Ok(Some(step)) => {
                 let number = self.list[step.index];
                 let token = Layout::token(self.candidates[step.index].layout.as_ref());
-                let json = step.layout.as_ref().map(Layout::to_string).unwrap_or_default();
+                let json = step.layout.as_ref().map_or_default(Layout::to_string);
                 let pending = all[number].submit(now, command(&[SET_LAYOUT, &token, &json]), rng);
                 self.changing = pending.is_some().then_some(number);
                 self.pending = pending.map(|it| (it, Some(step)));

@@ -66,7 +66,7 @@ impl Queue {
     /// Returns whether this client should try to take the lock now. Both arguments must come from
     /// the same snapshot.
     pub(super) fn is_my_turn(&mut self, is_free: bool, queue: Option<&Value>) -> bool {
-        let lines = queue.map(lines).unwrap_or_default();
+        let lines = queue.map_or_default(lines);
         let place = lines.iter().position(|line| *line == self.line);
         self.position = place.unwrap_or(0);
         if !is_free {

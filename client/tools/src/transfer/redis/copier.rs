@@ -56,7 +56,7 @@ impl Copier {
         }
         let shards = shards.into_iter();
         let destinations =
-            shards.map(|(to, slots)| (to.clone(), slots.map(SlotFilter::of).unwrap_or_default()));
+            shards.map(|(to, slots)| (to.clone(), slots.map_or_default(SlotFilter::of)));
         Copier { from, destinations: destinations.collect(), options }
     }
 

@@ -191,7 +191,7 @@ impl Journal {
             if note.is_whole && !is_one_of(&note.source, &self.names) {
                 note.copies.clear();
             }
-            note.source = self.names.first().map(|name| shortened(name)).unwrap_or_default();
+            note.source = self.names.first().map_or_default(|name| shortened(name));
         }
     }
 
@@ -223,7 +223,7 @@ impl Journal {
             note.own.drain(..(note.own.len() + 1).saturating_sub(MAX_RANGES));
             note.own.push(range);
             note.since.get_or_insert(self.first_token);
-            note.last_source = self.names.first().map(|name| shortened(name)).unwrap_or_default();
+            note.last_source = self.names.first().map_or_default(|name| shortened(name));
             note.census = None;
         }
         if if_supported(self.write(to).await)?.is_none() {

@@ -88,7 +88,7 @@ pub(super) fn put_ordered(number: u64, out: &mut Key) {
     if number < u64::from(FIRST_LONG - FIRST_SHORT) {
         return out.push(FIRST_SHORT + number as u8);
     }
-    let further = (u64::BITS - number.leading_zeros() - 3).div_ceil(8);
+    let further = (number.bit_width() - 3).div_ceil(8);
     let highest = number.checked_shr(8 * further).unwrap_or(0);
     out.push(FIRST_LONG + 8 * (further as u8 - 1) + highest as u8);
     (0..further).rev().for_each(|byte| out.push((number >> (8 * byte)) as u8));

@@ -297,7 +297,7 @@ impl Dispatcher {
             return self.reply(error);
         };
         self.discard();
-        let why = why.strip_prefix(b"ERR ").unwrap_or(why);
+        let why = why.trim_prefix(b"ERR ");
         self.reply(&Reply::error([b"EXECABORT Transaction discarded because of: ", why].concat()))
     }
 

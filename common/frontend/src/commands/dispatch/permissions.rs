@@ -128,6 +128,6 @@ impl Dispatcher {
     /// Returns the prefix to which the user's keys and channels are limited, or an empty one if
     /// there is no such limit.
     pub(in crate::commands) fn prefix(&self) -> Bytes {
-        self.scope.as_ref().map(|scope| scope.prefix.clone()).unwrap_or_default()
+        self.scope.as_ref().map_or_default(|scope| scope.prefix.clone())
     }
 }

@@ -78,7 +78,7 @@ pub(super) fn stream_info(draft: &mut Draft<'_>, prefix: &[u8]) -> CommandResult
         entry_fields(&event, |name, value| fields.extend([&name.concat(), value].map(Reply::bulk)));
         Reply::Array(vec![id(&event.id), Reply::Array(fields)])
     };
-    let first_id = Events(&summary.first).next().map(|event| event.id).unwrap_or_default();
+    let first_id = Events(&summary.first).next().map_or_default(|event| event.id);
     let pairs = [
         ("length", Reply::count(summary.events)),
         ("radix-tree-keys", Reply::Integer(0)),

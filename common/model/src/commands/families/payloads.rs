@@ -147,8 +147,7 @@ fn item_from_payload(draft: &mut Draft<'_>, payload: Payload<'_>) -> Result<Opti
     }
 
     // Second pass: build the value.
-    let mut add =
-        |element: Element<'_>| value.add(draft, element).then_some(()).ok_or(Error::Stopped);
+    let mut add = |element: Element<'_>| value.add(draft, element).ok_or(Error::Stopped);
     payload.value(limit, &mut add).map_err(|_| BAD_FORMAT)?;
     Ok(value.into_item())
 }
@@ -197,7 +196,7 @@ pub(crate) fn load_key(
         if let Element::Field(_, _, Some(ms)) = &mut element {
             *ms = hold(*ms);
         }
-        value.add(draft, element).then_some(()).ok_or(Error::Damaged("an element comes twice"))
+        value.add(draft, element).ok_or(Error::Damaged("an element comes twice"))
     };
     if !snapshot.value(limit, &mut add).map_err(|error| error.to_string())? {
         return unsupported(format!("an element has more than {limit} bytes"));

@@ -77,7 +77,7 @@ pub fn answer_in(reply: Reply) -> Bytes {
 }
 
 fn get(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
-    let layout = draft.setting(SHARD_LAYOUT).map(|entry| entry.value.clone()).unwrap_or_default();
+    let layout = draft.setting(SHARD_LAYOUT).map_or_default(|entry| entry.value.clone());
     let contents = serde_json::to_string(&contents(draft)).expect("contents serialize to JSON");
     Ok(Reply::Array(vec![Reply::bulk(layout), Reply::bulk(contents)]))
 }

@@ -203,8 +203,7 @@ fn load(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
         .filter(|it| it.is_nopass && has_other_logins && settings.needs_login())
     {
         default.is_nopass = false;
-        default.passwords =
-            find_user(draft, DEFAULT_USER).map(|it| it.passwords).unwrap_or_default();
+        default.passwords = find_user(draft, DEFAULT_USER).map_or_default(|it| it.passwords);
     }
 
     // Users who remain keep their creation revision. Those missing from the file are deleted,

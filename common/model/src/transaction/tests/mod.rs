@@ -133,7 +133,7 @@ impl Store {
                 Edit::Put(put) => StoredItem {
                     tree: None,
                     item_type: put.item_type,
-                    value: put.value(&old.map(|old| old.value).unwrap_or_default()).into(),
+                    value: put.value(&old.map_or_default(|old| old.value)).into(),
                     flags: put.flags,
                     deadline_ms: put.deadline_ms,
                     cas: last_token + u64::from(put.token),

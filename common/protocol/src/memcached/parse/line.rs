@@ -42,7 +42,7 @@ pub(super) fn parse_line(
     use StoreVerb::{Add, Replace, Set};
 
     let line = &input[..line_bytes - 1];
-    let line = line.strip_suffix(b"\r").unwrap_or(line);
+    let line = line.trim_suffix(b"\r");
     let end = line.len();
     let command = Tokens::new(line, 0).next().unwrap_or(0..0);
     let mut rest = LineParser { args_start: command.end, end, line_bytes, input, ids };

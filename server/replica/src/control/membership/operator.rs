@@ -238,7 +238,7 @@ fn find(members: &[MemberRecord], server: &str) -> Vec<MemberRecord> {
     if !found.is_empty() {
         return found;
     }
-    let id = server.strip_prefix('#').unwrap_or(server).parse().ok();
+    let id = server.trim_prefix('#').parse().ok();
     members.iter().filter(|member| Some(member.id.0) == id).cloned().collect()
 }
 

@@ -197,7 +197,7 @@ impl Copying {
         let (keystore, slots) = (&mut log.local.keystore, &export.transfer.slots);
         let answer = mailbox.ask(|| {
             let libraries = keystore.get_in(CHANNELS_DB, &LIBRARIES);
-            let libraries = libraries.map(|it| Hash::of(it.collection())).unwrap_or_default();
+            let libraries = libraries.map_or_default(|it| Hash::of(it.collection()));
             let requirements = keystore.settings().move_requirements(&libraries);
             self.estimated_bytes = keystore.estimate_bytes(slots);
             let (slots, bytes) = (slots.clone(), self.estimated_bytes);

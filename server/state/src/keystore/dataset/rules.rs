@@ -177,7 +177,7 @@ pub(crate) trait WriteTarget {
     fn append(&mut self, at: HashedKey<'_>, head: ItemView<'_>, more: &[u8]) {
         let event = Some(EventKind::Set);
         let has_chosen_token = head.cas != *self.last_token();
-        let old = self.item(at).map(ItemRef::view).unwrap_or_default();
+        let old = self.item(at).map_or_default(ItemRef::view);
         let length = old.string().len();
         // The history looks up old versions of chunked strings by cas token. A token that the
         // client has chosen may not be unique, so store the value contiguously instead of in
@@ -268,9 +268,7 @@ pub(crate) trait WriteTarget {
             Base::Own if item_type == ItemType::String => self.take_or_build_tree(at, splices),
             Base::Own if is_last && self.defer(head, splices) => return,
             Base::Own => self.take_tree(at, splices).unwrap_or_default(),
-            Base::Held(number) => {
-                context.held.get_mut(number).map(std::mem::take).unwrap_or_default()
-            }
+            Base::Held(number) => context.held.get_mut(number).map_or_default(std::mem::take),
         };
         self.edit_tree(&mut tree, splices, context.owner.as_ref());
         self.store_tree(is_last.then_some(EventKind::Set), hash, head, &tree);
@@ -294,7 +292,7 @@ pub(crate) trait WriteTarget {
     /// Returns a clone of an item's tree. A contiguous string is converted to a tree of chunks.
     #[inline(never)]
     fn shared_tree(&mut self, at: HashedKey<'_>) -> Tree {
-        let old = self.last_stored(at).map(ItemRef::view).unwrap_or_default();
+        let old = self.last_stored(at).map_or_default(ItemRef::view);
         if old.tree.is_some() || old.item_type != ItemType::String {
             return old.tree.cloned().unwrap_or_default();
         }

@@ -126,7 +126,7 @@ impl WriteTarget for Dataset {
         let database = self.keyspace.table.databases.id(db);
         let head = ItemFields { item, database, index: self.keyspace.position.applied };
         let place = self.keyspace.table.locate(hash, key);
-        let old = place.map(|place| self.before_replacing(place, deadline_ms)).unwrap_or_default();
+        let old = place.map_or_default(|place| self.before_replacing(place, deadline_ms));
         let stamp = self.keyspace.position.stamp();
         let usage = old.usage.after_use(self.keyspace.now_ms(), false);
         let Dataset { keyspace, indexes, feeds, sweeper, scratch, budget, .. } = self;

@@ -180,7 +180,7 @@ impl Header {
 
     /// Appends `number` in as few bytes as possible, but at least one. Returns the number of bytes.
     fn put_number(&mut self, number: u64) -> u8 {
-        let needed = (u64::BITS - (number | 1).leading_zeros()).div_ceil(8) as u8;
+        let needed = (number | 1).bit_width().div_ceil(8) as u8;
         // Copying all eight bytes is faster than a variable-length copy. The next field overwrites
         // the excess.
         self.bytes[self.length..][..8].copy_from_slice(&number.to_le_bytes());

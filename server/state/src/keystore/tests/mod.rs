@@ -176,7 +176,7 @@ fn number(value: &[u8]) -> Option<u64> {
     let text = text.trim_start_matches(is_space);
     let (negative, text) = match text.strip_prefix('-') {
         Some(text) => (true, text),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
+        None => (false, text.trim_prefix('+')),
     };
     let digits = text.split(|c: char| is_space(c) || c == '\0').next()?;
     let number = digits.parse().ok().filter(|_| !digits.starts_with('+'))?;

@@ -15,7 +15,7 @@ pub(super) fn there_and_back(frozen: &FrozenKeystore) -> Keystore {
     assert!(old.pieces().all(|piece| history.restore(piece)));
     assert!(old.version_pieces().all(|piece| history.restore_versions(&piece)));
     let databases = frozen.sections.databases.encode();
-    let databases = databases.map(|bytes| Databases::decode(&bytes).unwrap()).unwrap_or_default();
+    let databases = databases.map_or_default(|bytes| Databases::decode(&bytes).unwrap());
     // Like the threads that load a checkpoint, the restorers take the groups in turn.
     let mut restorers = [(); 3].map(|()| Restorer::new(hasher, position.sum.items));
     for (number, group) in frozen.into_groups() {

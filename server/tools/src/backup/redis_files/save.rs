@@ -175,7 +175,7 @@ impl Saver<'_> {
             Some(chosen) => of_format(chosen),
             // Fall back to the default format: clients may have stored data that the predecessor's
             // format cannot hold.
-            None => of_format(predecessor.map(Predecessor::format).unwrap_or_default())
+            None => of_format(predecessor.map_or_default(Predecessor::format))
                 .or_else(|_| of_format(Format::default())),
         }
     }

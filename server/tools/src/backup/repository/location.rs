@@ -236,8 +236,7 @@ fn parse_bucket_url(rest: &str) -> Result<Location, String> {
 
 /// Parses the part of a URL after `file:`, following RFC 8089.
 fn parse_file_url(rest: &str) -> Result<PathBuf, String> {
-    let path =
-        rest.strip_prefix("//").map_or(rest, |rest| rest.strip_prefix("localhost").unwrap_or(rest));
+    let path = rest.strip_prefix("//").map_or(rest, |rest| rest.trim_prefix("localhost"));
     if !path.starts_with('/') {
         return Err(
             "file: takes an absolute path on this machine, like file:///mnt/backups".to_owned()

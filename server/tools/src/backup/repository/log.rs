@@ -46,7 +46,7 @@ pub(super) struct Excerpt {
 impl Excerpt {
     fn parse_name(name: &str) -> Option<Excerpt> {
         let (written_ms, cluster, rest) = parse_file_name(name)?;
-        let (first, last) = rest.strip_prefix('-')?.strip_suffix(SUFFIX)?.split_once('-')?;
+        let (first, last) = rest.strip_circumfix('-', SUFFIX)?.split_once('-')?;
         let first = first.parse().ok()?;
         let last = last.parse().ok()?;
         let excerpt = Excerpt { first, last, written_ms, cluster };

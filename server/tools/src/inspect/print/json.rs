@@ -346,8 +346,8 @@ fn operation_line<'a>(
 ) -> Line<'a> {
     let Description { name, key, keys, value, is_part: _, flags, cas, delta, exptime, session } =
         operation.describe();
-    let (key, key_hex) = key.map(text_or_hex).unwrap_or_default();
-    let (value, value_hex) = value.map(text_or_hex).unwrap_or_default();
+    let (key, key_hex) = key.map_or_default(text_or_hex);
+    let (value, value_hex) = value.map_or_default(text_or_hex);
     Line {
         op: Some(name),
         key,

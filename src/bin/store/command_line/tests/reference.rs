@@ -88,7 +88,7 @@ fn usage(command: &Command) -> String {
 /// Returns the help and the default of an argument. The default may come from a `[default: ...]`
 /// suffix in the help.
 fn help_and_default(argument: &Arg) -> (String, String) {
-    let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+    let help = argument.get_help().map_or_default(ToString::to_string);
     if let Some((help, default)) = help.split_once(" [default: ") {
         return (help.to_owned(), default.trim_end_matches(']').to_owned());
     }
@@ -215,7 +215,7 @@ fn sections(program: &Command) -> String {
     }
     for command in commands(program) {
         let own = command.get_name();
-        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        let about = command.get_about().map_or_default(ToString::to_string);
         let shared = others.iter().filter(|row| row.commands.contains(&own));
         let shared = shared.filter_map(|row| Some(format!("`--{}`", row.argument.get_long()?)));
         let groups = groups.iter().filter(|group| group.contains(&own));

@@ -39,7 +39,7 @@ pub(super) fn all(args: &MigrateArgs) -> CommandResult<Vec<Destination>> {
     // A user with restricted permissions may be unable to read the status, so treat a failure as an
     // unsharded cluster. If the cluster is in fact a shard, it rejects the keys of other shards,
     // and the copy fails instead of misplacing them.
-    let shards = cluster.status().map(|status| status.shards).unwrap_or_default();
+    let shards = cluster.status().map_or_default(|status| status.shards);
     if shards.is_empty() {
         return Ok(vec![Destination { client: client::Cluster::new(lbs, options), shard: None }]);
     }

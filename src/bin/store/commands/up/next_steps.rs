@@ -57,7 +57,7 @@ pub(super) fn print_for_shard(data_dir: &DataDir, lb: SocketAddr) {
 fn protection(data_dir: &DataDir, lb: SocketAddr) -> (AccessFiles, bool) {
     let is_open = |files: &AccessFiles| *files == AccessFiles::default();
     let files = access::files(data_dir).into_iter().find(|files| !is_open(files));
-    let settings = query::patient_status(&[lb]).map(|status| status.settings).unwrap_or_default();
+    let settings = query::patient_status(&[lb]).map_or_default(|status| status.settings);
     let has_users = settings.iter().any(|it| it.name == "users" && it.source != "default");
     (files.unwrap_or_default(), has_users)
 }
@@ -139,7 +139,7 @@ impl ClientExample {
     /// user's key prefix and write permission.
     fn log_in(&mut self, users: &Path) {
         let here = std::env::current_dir().unwrap_or_default();
-        let shown = suggestions::quoted_path(users.strip_prefix(here).unwrap_or(users));
+        let shown = suggestions::quoted_path(users.trim_prefix(here));
         self.options.push_str(&format!(" --login {shown}"));
         let text = text_file::read_decoded(users).unwrap_or_default();
         let mut lines = text.lines().map(|line| line.trim_ascii().as_bytes());

@@ -49,7 +49,7 @@ pub(in crate::oracle) fn number_of(entry: &Entry, model: &Model) -> Option<OpId>
     match (&entry.reply, new) {
         (Value::Array(_), _) | (_, None) => number_in_reply(&entry.reply),
         (_, Some(new)) if !new.is_string() => {
-            let old = old.map(|old| unpack(&old.value)).unwrap_or_default();
+            let old = old.map_or_default(|old| unpack(&old.value));
             let added = unpack(&new.value).into_iter().filter(|element| !old.contains(element));
             added.flat_map(<[Bytes; 2]>::from).find_map(|word| number_in_value(&word))
         }
@@ -78,8 +78,7 @@ fn item_of(item_type: ItemType, stored: Stored) -> Option<Item> {
 
 /// The item after an edit, without what its entry gives it. `None` if it cannot be applied.
 fn put(old: Option<Item>, put: &Put<'_>) -> Option<Item> {
-    let mut packed =
-        old.filter(|old| !old.is_tree()).map(|old| old.bytes().clone()).unwrap_or_default();
+    let mut packed = old.filter(|old| !old.is_tree()).map_or_default(|old| old.bytes().clone());
     for hunk in put.hunks() {
         let back = &packed[packed.len().checked_sub(hunk.back)?..];
         packed = [packed.get(..hunk.front)?, hunk.middle, back].concat().into();

@@ -158,7 +158,7 @@ impl Jobs {
         let keystore =
             network.clusters.iter().find(holds).expect("every slot is served").keystore();
         let item = keystore.get_in(0, KEY.as_bytes());
-        let stream = Stream::of(item.map(|item| item.collection()).unwrap_or_default());
+        let stream = Stream::of(item.map_or_default(|item| item.collection()));
         let all = StreamId::MIN..=StreamId::MAX;
         let ids: Vec<_> = stream.range(all.clone()).map(|entry| entry.id.to_string()).collect();
         if self.ids != ids {

@@ -136,7 +136,7 @@ impl Command {
         let Some(pending) = &store.pending else {
             let request = command(&[SET_LAYOUT, &store.token, &store.layout]);
             store.pending = cluster.submit(network.now, request, &mut network.rng);
-            return cluster.is_running().then_some(()).ok_or_else(|| "a shard is down".to_owned());
+            return cluster.is_running().ok_or_else(|| "a shard is down".to_owned());
         };
         let Some(reply) = pending.poll() else { return Ok(()) };
         self.store = None;

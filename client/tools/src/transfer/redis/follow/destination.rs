@@ -39,7 +39,7 @@ impl Destination {
         Destination {
             cluster: cluster.for_bulk_transfer(),
             shard: shard.map(|shard| shard.id),
-            slots: shard.map(|shard| SlotFilter::of(shard.slots.ranges())).unwrap_or_default(),
+            slots: shard.map_or_default(|shard| SlotFilter::of(shard.slots.ranges())),
             hold: Hold::new(cluster, databases.clone()),
             databases,
             journal: Mutex::default(),

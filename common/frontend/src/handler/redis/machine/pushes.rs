@@ -93,13 +93,8 @@ impl RedisHandler {
             if self.is_revoked_in(HandlerState::Monitoring) {
                 return self.core.connection.end(Ending::Revoked);
             }
-            let pieces = self
-                .core
-                .batcher
-                .registration
-                .as_ref()
-                .map(|it| it.take_monitored())
-                .unwrap_or_default();
+            let pieces =
+                self.core.batcher.registration.as_ref().map_or_default(|it| it.take_monitored());
             let share_bytes = pieces.iter().map(Bytes::len).sum();
             let mail = Mail { pieces, share_bytes, ..Mail::default() };
             self.core.connection.push_mail(now, mail);
