@@ -179,7 +179,7 @@ pub(crate) fn batches() -> Vec<Vec<u8>> {
         encode_requests(&requests, &mut out);
         out
     };
-    let after = model::operation::EventId { revision: 9, number: 1 };
+    let after = model::item::EventId { revision: 9, number: 1 };
     let args = vec!["brpop".into(), "jobs".into(), "0".into()];
     let (wait, hold) = Default::default();
     let polls = [

@@ -9,7 +9,7 @@ use crate::golden_maker;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use model::operation::{Event, Events};
+use model::item::{Event, Events};
 use support::background::Background;
 use support::copy_folder;
 use support::ports::free_port;

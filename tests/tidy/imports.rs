@@ -17,6 +17,8 @@ pub(super) const ORDER: &[(&str, &[&str])] = &[
             "shards",
             "units",
             "operation",
+            "message",
+            "item",
             "limits",
             "version",
         ],

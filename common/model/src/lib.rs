@@ -4,10 +4,12 @@
 //! A client sends a [`request`], and receives either a [`response`] or a refusal that states
 //! whether the request may have been executed. A write request carries an [`operation`], whose
 //! *rule* defines the meaning of the write. A [`transaction`] consists of [`commands`], and may
-//! access several keys.
+//! access several keys. Both kinds of request work on [`item`]s. Pub/Sub carries a [`message`].
 
 pub mod commands;
+pub mod item;
 pub mod limits;
+pub mod message;
 pub mod operation;
 pub mod request;
 pub mod response;

@@ -17,7 +17,8 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 
-use crate::operation::{ItemView, Outcome};
+use crate::item::ItemView;
+use crate::operation::Outcome;
 use crate::transaction::Reply;
 
 /// The reply to a request, or a part of that reply.

@@ -66,7 +66,7 @@ pub const NUMBERED_ORIGIN: u32 = 5;
 pub const LOG_TROUBLE: u32 = 5;
 
 /// The first version in which a server's buffer of recent Pub/Sub messages may
-/// [omit](crate::operation::Omission) messages during a burst.
+/// [omit](crate::message::Omission) messages during a burst.
 pub const OMISSIONS: u32 = 5;
 
 /// The first version in which the leader keeps a list of load balancers and designates one of them

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use model::limits::SUBSCRIPTION_OVERHEAD_BYTES;
-use model::operation::TopicKind;
+use model::message::TopicKind;
 
 /// A channel or a pattern.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -10,8 +10,8 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use base::os::systemd;
+use model::item::DATABASES;
 use model::limits::MAX_LOGIN_BYTES;
-use model::operation::DATABASES;
 use model::settings::directives::{self, DURABLE, Effect, Syntax};
 use model::settings::{ClusterSettings, PROTECTED_BY_PASSWORD, RedisConf};
 use tools::backup::redis_files::{Layout, SavePoint};

@@ -14,7 +14,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use model::operation::Stamp;
+use model::item::Stamp;
 use model::transaction::{
     Aborted, Budget, Builder, CommandCallback, Interpreter, Reply, ReplyEncoding, ReplyShape,
     RunOutput, Script, ServerInfo, Transaction,

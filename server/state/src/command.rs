@@ -45,10 +45,9 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
+use model::item::Stamp;
 use model::limits::MAX_EFFECTS_BYTES;
-use model::operation::{
-    Operation, OperationError, Stamp, check_any_packed, check_packed, put_fields,
-};
+use model::operation::{Operation, OperationError, check_any_packed, check_packed, put_fields};
 use model::settings::Change;
 use model::transaction::{Effects, Flushes};
 use model::version::{FIRST_FORMAT, NEWEST, is_rehearsing};
@@ -664,7 +663,7 @@ impl BundleBuilder {
 
 #[cfg(test)]
 mod tests {
-    use model::operation::Stamp;
+    use model::item::Stamp;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use model::operation::{Event as Raw, EventId as RawId, EventKind as Kind};
+use model::item::{Event as Raw, EventId as RawId, EventKind as Kind};
 use model::request::poll::{EventsPoll, EventsReply, Poll, PollReply, TooOld};
 use model::request::watch::{ListItems, Page};
 use model::transaction::{ReplyEncoding, Transaction};

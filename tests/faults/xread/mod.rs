@@ -7,7 +7,7 @@ mod waiting;
 use std::fs;
 use std::net::SocketAddr;
 
-use model::operation::EventId;
+use model::item::EventId;
 
 use support::background::Background;
 use support::certificates::{with_tls, write_certificates};

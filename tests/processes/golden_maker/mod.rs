@@ -10,9 +10,8 @@ use std::path::Path;
 
 use cluster::control::MemberInfo;
 use cluster::ids::{ClusterId, ServerId};
-use model::operation::{
-    Arithmetic, Delete, DeletePrefix, Delta, Operation, Stamp, Store, StoreVerb,
-};
+use model::item::Stamp;
+use model::operation::{Arithmetic, Delete, DeletePrefix, Delta, Operation, Store, StoreVerb};
 use raft::{Body, Entry, HardState, Member, Membership, NodeId, Suffrage};
 use state::command::{Action, Command, Payload, RequestId};
 use storage::backup_file::{self, BackupMeta};

@@ -1,6 +1,7 @@
 //! Generates the log entries that were introduced in format 3.
 
-use model::operation::{Db, ItemType, OpenSession, Operation, SCRIPTS_DB, pack_any_key};
+use model::item::{Db, ItemType, SCRIPTS_DB};
+use model::operation::{OpenSession, Operation, pack_any_key};
 use model::transaction::{Edit, Effect, Effects, OwnedFlushes, Put, Reply};
 use raft::Body;
 use state::command::{Action, Payload, RequestId};

@@ -1,7 +1,7 @@
 //! Tests that a scan returns every key that exists from its first call to its last, even if the
 //! first call runs before the writes of those keys are applied.
 
-use model::operation::lock_value;
+use model::item::lock_value;
 use support::cluster::TestCluster;
 use support::resp::{Redis, command};
 

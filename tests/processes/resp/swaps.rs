@@ -1,6 +1,6 @@
 //! Tests `SWAPDB` on large databases.
 
-use model::operation::lock_value;
+use model::item::lock_value;
 use support::cluster::{PATIENCE, TestCluster};
 use support::eventually;
 use support::resp::{Redis, ask_all, pipeline, subscriber};

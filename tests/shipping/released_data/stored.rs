@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use model::operation::lock_value;
+use model::item::lock_value;
 use serde_json::{Value, json};
 use storage::log_file::LogArchive;
 use storage::replay::ReplayedState;

@@ -4,7 +4,8 @@
 //! sessions while the table is full of active ones, but it must grant one after all clients have
 //! been idle for a while.
 
-use model::operation::{ItemView, StoreVerb};
+use model::item::ItemView;
+use model::operation::StoreVerb;
 use model::request::Request;
 use model::response::Refusal;
 use protocol::memcached;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
+use model::item::{Db, SCRIPTS_DB, db_in_slot, slot_of};
 use model::operation::{
-    self, Db, Delta, Fetch, Operation, Plain, SCRIPTS_DB, Store, StoreVerb, Terms, Touch,
-    db_in_slot, pack_key, slot_of,
+    self, Delta, Fetch, Operation, Plain, Store, StoreVerb, Terms, Touch, pack_key,
 };
 use raft::Index;
 

@@ -18,7 +18,8 @@
 //! - A server that finds the overlooked one exits if its own log is still old, instead of going on
 //!   to write a format that locks that server out. Otherwise it keeps running.
 
-use model::operation::{OpenSession, Operation, Stamp, StoreVerb};
+use model::item::Stamp;
+use model::operation::{OpenSession, Operation, StoreVerb};
 use model::version::{FIRST_FORMAT, OLDEST_PEER};
 use raft::{Body, DurableMark, Entry, HardState, Index, Membership, NodeId, Persist, Term};
 use replica::control::{ExitReason, Input};

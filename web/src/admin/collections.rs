@@ -17,7 +17,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use model::collections::types::{ElementKind, Paging, StreamId};
-use model::operation::ItemType;
+use model::item::ItemType;
 use model::transaction::{Builder, Reply};
 use serde_json::{Value, json};
 

@@ -13,7 +13,7 @@
 use std::io::{self, Write};
 
 use client_core::api::transaction::{Content, Found, Op};
-use model::operation::ItemType;
+use model::item::ItemType;
 
 use super::console::Console;
 use super::database::Database;

@@ -9,7 +9,7 @@ use client_core::api::cluster::Cluster;
 use client_core::api::keys::SHORT_PAGE_KEYS;
 use client_core::api::transaction::Op;
 use client_core::error::Error;
-use model::operation::ItemType;
+use model::item::ItemType;
 
 use super::commands::Executor;
 use super::database::{Database, unless_shard};

@@ -40,7 +40,7 @@ use client_core::api::cluster::Cluster;
 use client_core::connection::access::Access;
 use client_core::error::Error;
 use client_core::routing::router::Options;
-use model::operation::migration_mark;
+use model::item::migration_mark;
 use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

@@ -10,8 +10,8 @@
 use std::mem::take;
 
 use client_core::error::Error;
+use model::item::ItemType;
 use model::limits::MAX_ITEM_BYTES;
-use model::operation::ItemType;
 use tokio::sync::mpsc;
 
 use super::batch::Batch;

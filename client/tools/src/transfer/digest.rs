@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::LazyLock;
 
 use model::collections::types::Paging;
-use model::operation::ItemType;
+use model::item::ItemType;
 
 use super::element::DumpedElement;
 

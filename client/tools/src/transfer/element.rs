@@ -6,7 +6,7 @@
 use client_core::api::transaction::Op;
 use model::collections::types::Element;
 use model::commands::double_text;
-use model::operation::ItemType;
+use model::item::ItemType;
 use serde::{Deserialize, Serialize};
 
 use super::text::{Pairs, Text};

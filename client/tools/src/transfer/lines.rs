@@ -36,7 +36,7 @@ use base64::engine::general_purpose::STANDARD;
 use client_core::api::meta::check_any_key;
 use client_core::api::transaction::Content;
 use model::collections::types::ElementKind;
-use model::operation::ItemType;
+use model::item::ItemType;
 use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -14,7 +14,7 @@ use client_core::api::transaction::{Op, Output, Reply, Transaction, TransactionE
 use client_core::connection::protocol::{Listed, parse_number};
 use client_core::connection::{Connection, NoReply};
 use client_core::error::Error;
-use model::operation::ItemType;
+use model::item::ItemType;
 use protocol::memcached::parse_refusal_line;
 use tokio::time::{Instant, sleep};
 

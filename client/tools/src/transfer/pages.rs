@@ -9,7 +9,7 @@ use client_core::api::cluster::Cluster;
 use client_core::api::transaction::{Op, Output, Reply, Transaction, TransactionError};
 use model::collections::Entries;
 use model::collections::types::ElementKind;
-use model::operation::ItemType;
+use model::item::ItemType;
 
 use super::assemble::{CompleteItem, ItemBuilder, PART_BYTES, Purpose, STRING_PART_BYTES};
 use super::digest::{CLOCK_SKEW_MS, Digest};

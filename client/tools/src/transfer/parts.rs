@@ -12,8 +12,8 @@ use client_core::api::transaction::{
     Condition, Done, Expiry, Op, Output, Transaction, TransactionError,
 };
 use client_core::error::Error;
+use model::item::ItemType;
 use model::limits::MAX_PREFIX_BYTES;
-use model::operation::ItemType;
 use model::shards::slot_of;
 
 use super::element::{self, DumpedElement};

@@ -14,7 +14,7 @@ use client_core::api::cluster::Cluster;
 use client_core::api::transaction::{Expiry, Op, Transaction, TransactionError};
 use client_core::connection::Value;
 use client_core::error::Error;
-use model::operation::ItemType;
+use model::item::ItemType;
 
 use super::element::{self, DumpedElement};
 use super::rule::WriteRule;

@@ -4,7 +4,7 @@
 use client_core::api::cluster::Cluster;
 use client_core::api::meta::{ENCODED_KEY_BYTES, check_any_key};
 use client_core::error::Error;
-use model::operation::ItemType;
+use model::item::ItemType;
 use tokio::sync::mpsc;
 
 use super::assemble::{ItemSender, Purpose, send_parts};

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 use model::units::percent_decoded;
 
-use model::operation::DATABASES;
+use model::item::DATABASES;
 
 use crate::os::dns::Remote;
 

@@ -14,7 +14,7 @@ use bytes::{BufMut, BytesMut};
 use model::commands::acl::Denial;
 use model::commands::draft::too_long_error;
 use model::commands::{NO_PERMISSION, Spec, Verb};
-use model::operation::FIRST_HIGH_DB;
+use model::item::FIRST_HIGH_DB;
 use model::request::Request;
 use model::transaction::{Reply, ReplyEncoding, Scope};
 use protocol::resp::encode::{INVALIDATIONS, local_reply, put_bulk, put_number, put_push, refusal};

@@ -12,7 +12,7 @@ use model::commands::acl::Keyspace;
 use model::commands::draft::may_subscribe;
 use model::commands::{Spec, Verb, check, check_channel, glob};
 use model::limits::{MAX_BATCH_BYTES, MAX_SUBSCRIBED_BYTES, SUBSCRIPTION_OVERHEAD_BYTES};
-use model::operation::TopicKind;
+use model::message::TopicKind;
 use model::request::Request;
 use model::transaction::{Reply, Scope};
 use protocol::resp::encode::{INVALIDATIONS, put_bulk, put_number, put_push};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::commands::{SYNTAX_ERROR, error_quoting, integer};
-use model::operation::DATABASES;
+use model::item::DATABASES;
 use model::transaction::Reply;
 
 use super::client::{Client, Details};

@@ -4,7 +4,7 @@
 use base::os::sync::locked;
 use model::commands::acl::Password;
 use model::commands::{NO_PERMISSION, config_set_failed, glob, integer};
-use model::operation::DATABASES;
+use model::item::DATABASES;
 use model::settings::directives::{self, Directive, OutputLimits, REDACTED, Scope, Syntax};
 use model::settings::{CONFIG_FILE, DEFAULT_USER};
 use model::transaction::Reply;

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use model::commands::acl::{Denial, Keyspace};
 use model::commands::draft::VACANT;
 use model::commands::{CLUSTER_DISABLED, NO_PERMISSION, Spec, help};
-use model::operation::DATABASES;
+use model::item::DATABASES;
 use model::response::Refusal;
 use model::settings::DEFAULT_USER;
 use model::transaction::Reply;

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use model::commands::Spec;
 use model::commands::draft::check_slots;
-use model::operation::TopicKind;
+use model::message::TopicKind;
 use model::request::Request;
 use model::shards::{Announcement, ImportStage, Layout, ShardId, slot_of};
 use model::transaction::Reply;

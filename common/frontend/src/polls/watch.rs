@@ -11,8 +11,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use model::item::EventId;
 use model::limits::MAX_POLL_WAIT;
-use model::operation::EventId;
 use model::request::Request;
 use model::request::poll::{EventsPoll, EventsReply, Poll, PollKind, PollReply};
 use model::response::{Refusal, Response};

@@ -16,7 +16,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::operation::{ItemView, Marks, Operation, Outcome};
+use model::item::{ItemView, Marks};
+use model::operation::{Operation, Outcome};
 use model::request::{Request, RequestKind};
 use model::response::{Hit, ItemWithUsage, Response};
 use protocol::memcached::VERSION_REPLY;

@@ -4,7 +4,7 @@
 //! `@write`, `@fast`, `@slow`, `@blocking` and `@admin` usually follow from the row's flags, so most
 //! rows name only the type of data that they work on. `labels::categories` combines the two.
 
-use crate::operation::ItemType;
+use crate::item::ItemType;
 
 /// A set of categories, with one bit for each.
 pub(super) type Categories = u32;

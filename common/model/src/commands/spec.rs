@@ -16,7 +16,7 @@ use super::draft::{
     Aborted, CHANGES_PREFIX, CommandResult, Draft, Footprint, Interpreter, Reply, SlotPolicy,
 };
 use super::errors::not_upgraded;
-use crate::operation::TopicKind;
+use crate::message::TopicKind;
 
 /// What a command does to the data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -13,9 +13,10 @@ use bytes::BufMut;
 use collections::types::StringView;
 
 use super::Description;
+use super::change::{Change, NewValue, deadline_ms};
 use super::codec::{self, Input, OperationError};
-use super::item::{Change, ItemView, Marks, NewValue, Stamp, deadline_ms};
 use super::outcome::Outcome;
+use crate::item::{ItemView, Marks, Stamp};
 use crate::limits::MAX_ITEM_BYTES;
 
 pub(super) const INCR: u8 = 8;

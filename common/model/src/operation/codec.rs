@@ -6,8 +6,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::database::{CHANNELS_DB, Db, put_slot, take_slot};
-use super::item::is_plain_key;
+use crate::item::{CHANNELS_DB, Db, is_plain_key, put_slot, take_slot};
 use crate::limits::MAX_KEY_BYTES;
 
 /// An error from decoding an operation.

@@ -7,9 +7,10 @@
 use bytes::BufMut;
 
 use super::Description;
+use super::change::Change;
 use super::codec::{self, Input, OperationError};
-use super::item::{Change, ItemView};
 use super::outcome::Outcome;
+use crate::item::ItemView;
 
 pub(super) const CODE: u8 = 7;
 

@@ -1,5 +1,5 @@
 //! The `mx` command of the memcached protocol, which removes all items whose keys start with a
-//! prefix. [Locks](super::ItemView::is_lock) and items stored later are not affected. The outcome
+//! prefix. [Locks](crate::item::ItemView::is_lock) and items stored later are not affected. The outcome
 //! is `Flushed`, even if no item matched.
 //!
 //! The removal is a single log entry regardless of the number of items, so no client can observe a

@@ -13,8 +13,9 @@
 use bytes::BufMut;
 
 use super::Description;
+use super::change::deadline_ms;
 use super::codec::{self, Input, OperationError};
-use super::item::{Stamp, deadline_ms};
+use crate::item::Stamp;
 
 pub(super) const CODE: u8 = 13;
 

@@ -22,12 +22,13 @@
 use bytes::BufMut;
 
 use super::arithmetic::Arithmetic;
+use super::change::{Change, NewValue, deadline_ms};
 use super::codec::{self, Input, OperationError};
 use super::delete::{self, Delete};
-use super::item::{Change, ItemView, Marks, NewValue, Stamp, deadline_ms};
 use super::outcome::Outcome;
 use super::store::{self, Store, StoreVerb};
 use super::{Description, Operation};
+use crate::item::{ItemView, Marks, Stamp};
 
 pub(super) const CODE: u8 = 18;
 

@@ -1,5 +1,6 @@
-//! Write operations and their semantics. Each family of commands has a file that contains its
-//! documentation, its encoding and its *rule*, the function that applies it to an item.
+//! memcached's write operations and their semantics. Each family of commands has a file that
+//! contains its documentation, its encoding and its *rule*, the function that applies it to an
+//! item.
 //!
 //! For example, `incr hits 1` arrives as text. The parser turns it into an [`Operation`], which is
 //! used from then on:
@@ -40,14 +41,11 @@
 //! changes if the command affects only individual items (see [`Target`]).
 
 mod arithmetic;
+mod change;
 mod codec;
-mod database;
 mod delete;
 mod delete_prefix;
-mod event;
 mod flush;
-mod item;
-mod message;
 mod meta;
 mod outcome;
 mod refresh;
@@ -61,24 +59,17 @@ mod touch;
 
 use bytes::BufMut;
 
+use crate::item::{ItemView, Stamp};
+
 pub use arithmetic::{Arithmetic, Delta, Initial, MAX_DIGITS, sign_and_digits, unsigned};
+pub use change::{Change, NewValue, deadline_ms};
 pub use codec::{
     Input, OperationError, any_packed_keys, check_any_packed, check_packed, pack_any_key, pack_key,
     packed_keys, put_fields,
 };
-pub use database::{
-    ALL_DATABASES, CHANNELS_DB, DATABASES, Db, FIRST_HIGH_DB, SCRIPTS_DB, db_in_slot, slot_of,
-};
-pub(crate) use database::{put_slot, take_slot};
 pub use delete::Delete;
 pub use delete_prefix::DeletePrefix;
-pub use event::{Event, EventId, EventKind, Events, REVISION_OFFSET};
 pub use flush::Flush;
-pub use item::{
-    CACHED_SCRIPT, Change, EXPIRY_STEP_MS, ItemType, ItemView, LOCK_SUFFIX, Marks, NewValue, Stamp,
-    deadline_ms, is_plain_key, lock_holder, lock_value, migration_mark, step_of,
-};
-pub use message::{Audience, Message, Messages, Omission, TopicKind};
 pub use meta::{Meta, Plain, Terms};
 pub use outcome::Outcome;
 pub use refresh::Refresh;

@@ -20,9 +20,10 @@
 use bytes::BufMut;
 
 use super::Description;
+use super::change::{Change, NewValue, deadline_ms};
 use super::codec::{self, Input, OperationError};
-use super::item::{Change, ItemView, Marks, NewValue, Stamp, deadline_ms};
 use super::outcome::Outcome;
+use crate::item::{ItemView, Marks, Stamp};
 
 const SET: u8 = 1;
 const ADD: u8 = 2;

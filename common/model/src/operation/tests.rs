@@ -3,6 +3,7 @@ use proptest::prelude::*;
 
 use super::strategies::operation;
 use super::*;
+use crate::item::Marks;
 
 const NOW: u64 = 1_800_000_000_000;
 

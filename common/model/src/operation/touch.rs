@@ -13,9 +13,10 @@
 use bytes::BufMut;
 
 use super::Description;
+use super::change::{Change, deadline_ms};
 use super::codec::{self, Input, OperationError};
-use super::item::{Change, ItemView, Stamp, deadline_ms};
 use super::outcome::Outcome;
+use crate::item::{ItemView, Stamp};
 
 pub(super) const TOUCH: u8 = 10;
 const GAT: u8 = 11;

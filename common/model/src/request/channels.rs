@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::commands::DELIVERED;
-use crate::operation::TopicKind;
+use crate::message::TopicKind;
 use crate::transaction::Transaction;
 
 /// The time without a poll from a port after which the leader stops counting the port's
@@ -31,7 +31,7 @@ pub const LEASE: Duration = Duration::from_secs(5);
 
 /// The prefix of the name under which a port registers with a shard other than its own. For such a
 /// port, the leader filters out the messages that do not [cross
-/// shards](crate::operation::Message::reaches_other_shards), except for markers.
+/// shards](crate::message::Message::reaches_other_shards), except for markers.
 pub const OTHER_SHARD_PORT: &[u8] = b"shard-";
 
 /// Reports a port's subscriber counts to the cluster. A registration can safely be repeated.

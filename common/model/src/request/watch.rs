@@ -16,8 +16,8 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::commands::NO_PERMISSION;
+use crate::item::Events;
 use crate::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_PREFIX_BYTES};
-use crate::operation::Events;
 use crate::transaction::{Reply, ReplyEncoding, Scope, Transaction, put_single};
 
 pub(super) const MALFORMED: Reply = Reply::static_error("ERR the request of a watch is malformed");

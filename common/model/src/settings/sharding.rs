@@ -14,7 +14,7 @@ use super::{
     ALL, AUTH_FILE, BACKUP_TO, BY_CLIENT, CLUSTER_CLIENTS, CLUSTER_ENABLED, ClusterSettings,
     MAX_ITEM_SIZE, PasswordHash, SENTINEL_NAME, VOTERS, default_of,
 };
-use crate::operation::Db;
+use crate::item::Db;
 use crate::shards::{Layout, ShardId, Stage, slot_of};
 
 /// The hidden setting that holds the cluster's [`Layout`].

@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 pub use collections::types::Class;
 
-use crate::operation::{DATABASES, Db};
+use crate::item::{DATABASES, Db};
 
 // The value of `require-tls`.
 

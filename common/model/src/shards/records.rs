@@ -25,8 +25,8 @@ use bytes::BufMut;
 use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
 use collections::{Splices, Totals};
 
+use crate::item::ItemType;
 use crate::limits::MAX_LONG_KEY_BYTES;
-use crate::operation::ItemType;
 
 /// The current state of one key on the *source*, the shard that sends it, or one piece of that
 /// state if the key holds a tree. The receiving shard is the *target*.

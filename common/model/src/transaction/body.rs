@@ -28,7 +28,7 @@ use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_
 use collections::types::FieldDeadlines;
 
 use crate::commands::draft::Source;
-use crate::operation::ItemType;
+use crate::item::ItemType;
 use crate::settings::ClusterSettings;
 use crate::shards::slot_of;
 

@@ -20,10 +20,11 @@
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use model::item::ItemView;
 use model::limits::MAX_KEY_BYTES;
 use model::operation::{
-    Arithmetic, Delete, Delta, Fetch, Flush, Initial, ItemView, Operation, Outcome, Plain, Store,
-    StoreVerb, Terms, Touch, pack_key,
+    Arithmetic, Delete, Delta, Fetch, Flush, Initial, Operation, Outcome, Plain, Store, StoreVerb,
+    Terms, Touch, pack_key,
 };
 use model::request::{AckFormat, ItemFormat, Keys, Request};
 use model::response::Refusal;
@@ -635,7 +636,8 @@ impl ReplyWriter<'_> {
 #[cfg(test)]
 mod tests {
     use bytes::{BufMut, BytesMut};
-    use model::operation::{ItemView, Marks, Outcome};
+    use model::item::{ItemView, Marks};
+    use model::operation::Outcome;
 
     use super::*;
     use crate::Replies;

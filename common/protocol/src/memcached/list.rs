@@ -172,7 +172,7 @@ fn put_escaped(key: &[u8], out: &mut BytesMut) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::operation::{ItemView, Marks};
+    use model::item::{ItemView, Marks};
 
     fn item(key: &[u8]) -> ItemWithUsage<'_> {
         let marks = Marks::default();

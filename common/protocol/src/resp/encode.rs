@@ -13,7 +13,7 @@ use std::sync::OnceLock;
 use bytes::{Bytes, BytesMut};
 use model::commands::describe;
 use model::limits::MIN_SHARED_VALUE_BYTES;
-use model::operation::{Audience, Message};
+use model::message::{Audience, Message};
 use model::request::Request;
 use model::response::{Refusal, Response};
 use model::transaction::{

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, entry_fields, integer, stream_prefix};
+use model::item::{Event, EventId, Events};
 use model::limits::{MAX_READ_REPLY_BYTES, MAX_REPLY_BYTES, MAX_WATCHED_PREFIXES};
-use model::operation::{Event, EventId, Events};
 use model::request::poll::{EventsPoll, EventsReply};
 use model::request::watch::{ListItems, Page, narrow_prefix};
 use model::transaction::{REPLY_TOO_LARGE, Reply, ReplyEncoding, Transaction};
@@ -378,7 +378,7 @@ impl ListingReply {
 
 #[cfg(test)]
 mod tests {
-    use model::operation::EventKind::{self, Delete, Set};
+    use model::item::EventKind::{self, Delete, Set};
     use model::request::poll::{Poll, PollReply};
     use model::transaction::{Builder, ReplyEncoding, ReplyShape};
 

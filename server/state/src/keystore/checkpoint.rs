@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use collections::{Entries, Tree};
-use model::operation::{Db, ItemView};
+use model::item::{Db, ItemView};
 use model::settings::ClusterSettings;
 
 use crate::keystore::dataset::Dataset;
@@ -401,10 +401,10 @@ impl Restorer {
 
 #[cfg(test)]
 mod tests {
-    use model::operation::Marks;
+    use model::item::Marks;
 
     use crate::keystore::items::{DatabaseId, ItemFields};
-    use model::operation::ItemView;
+    use model::item::ItemView;
 
     use super::*;
 

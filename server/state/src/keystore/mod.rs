@@ -52,7 +52,7 @@ pub use indexes::{common_prefix, index_key};
 pub use items::{Databases, GROUPS, ItemLiveness, KeyHasher, Position, Sum, Work, WorkShare};
 pub use machine::prefetch::ItemPrefetch;
 pub use machine::{Applied, Keystore, PostWriteView};
+pub use model::item::ItemView;
 pub use model::limits::{ITEM_OVERHEAD_BYTES, item_bytes};
-pub use model::operation::ItemView;
 pub use model::response::PREFETCH_KEYS;
 pub use read::{ItemListing, Listing, Lookahead, Page, View};

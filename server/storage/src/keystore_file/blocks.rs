@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
-use model::operation::EventId;
+use model::item::EventId;
 use state::command::Part;
 use state::keystore::sessions::Sessions;
 use state::keystore::{Databases, History, ItemLiveness, KeyHasher, Position, Ring, Sections, Sum};

@@ -32,13 +32,13 @@
 //! kind 6    the cluster's settings as JSON, when there are any
 //! kind 7    a piece of the history: the oldest position after which it
 //!           has all events as revision:u64 number:u32, then events as described in
-//!           `common/model/src/operation/event.rs`; none in a backup
+//!           `common/model/src/item/event.rs`; none in a backup
 //! kind 8    the effects of one part of an unfinished series: see
 //!           `keystore/dataset/series.rs`
 //! kind 9    earlier versions of hashes, after the history: see
 //!           `keystore/feeds/history/versions.rs`
 //! kind 10   a piece of the ring: a position as in kind 7, then messages
-//!           as in `common/model/src/operation/message.rs`; none in a backup
+//!           as in `common/model/src/message.rs`; none in a backup
 //! kind 11   the ids of the databases, after any swap: see
 //!           `keystore/items/databases.rs`
 //! kind 3    footer: blocks before it:u64 items:u64 contents:u64 digest:u64;

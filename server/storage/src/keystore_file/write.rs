@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use base::os::files::FileSystem as _;
 use bytes::BufMut;
 use model::collections::{Totals, Tree};
-use model::operation::EventId;
+use model::item::EventId;
 use state::keystore::{FrozenKeystore, History, RetainedBytes, Sections, encode_settings};
 
 use super::{

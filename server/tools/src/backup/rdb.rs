@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use cluster::ids::ClusterId;
 use model::collections::types::TypedCollection;
 use model::commands::libraries_in;
-use model::operation::ItemType;
+use model::item::ItemType;
 use model::rdb::{Format, Outline, Record, SnapshotWriter, Value};
 use protocol::resp::encode::put_command;
 use state::keystore::FrozenKeystore;

@@ -18,7 +18,7 @@ use bytes::BytesMut;
 use cluster::control::MemberInfo;
 use cluster::ids::{ClusterId, ServerId};
 use cluster::rivals::{self, Fork};
-use model::operation::{REVISION_OFFSET, Stamp};
+use model::item::{REVISION_OFFSET, Stamp};
 use model::settings::{Change, FORKS, SHARD_LAYOUT, Source};
 use model::shards::Layout;
 use raft::{
@@ -560,7 +560,7 @@ pub fn first_entry(
 
 #[cfg(test)]
 mod tests {
-    use model::operation::EventId;
+    use model::item::EventId;
     use model::request::poll::EventsPoll;
     use storage::replay::ReplayedState;
 

@@ -5,7 +5,7 @@
 
 use model::collections::types::{CollectionType, Hash};
 use model::commands::{UNACKED, UnackedPop};
-use model::operation::CHANNELS_DB;
+use model::item::CHANNELS_DB;
 use raft::Term;
 
 use super::client::Role;

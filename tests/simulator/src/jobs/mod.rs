@@ -41,7 +41,7 @@ mod worker;
 
 use std::collections::BTreeMap;
 
-use model::operation::Db;
+use model::item::Db;
 use model::request::settlements::Settlements;
 use model::transaction::Transaction;
 

@@ -4,7 +4,7 @@
 //! The client first fills one of the databases, because small databases keep their numbers in a
 //! swap and would not exercise the renumbering.
 
-use model::operation::Db;
+use model::item::Db;
 
 use super::Context;
 use super::client::{Sending, words};

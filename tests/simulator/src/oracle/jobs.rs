@@ -14,7 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use model::commands::UNACKED;
-use model::operation::{Audience, CHANNELS_DB};
+use model::item::CHANNELS_DB;
+use model::message::Audience;
 use model::transaction::{Edit, Effects};
 use raft::Index;
 

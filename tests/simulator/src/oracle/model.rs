@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use model::operation::{Db, ItemType, Marks, SCRIPTS_DB, Stamp, StoreVerb};
+use model::item::{Db, ItemType, Marks, SCRIPTS_DB, Stamp};
+use model::operation::StoreVerb;
 use raft::Index;
 
 use super::rules::Rules;

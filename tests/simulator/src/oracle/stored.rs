@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use model::collections::{Entries, Entry, Splice, Splices};
-use model::operation::ItemType;
+use model::item::ItemType;
 
 use crate::transactions::word;
 

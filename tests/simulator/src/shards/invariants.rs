@@ -2,7 +2,7 @@
 
 use model::collections::types::{CollectionType, Hash};
 use model::commands::{UNACKED, UnackedPop};
-use model::operation::CHANNELS_DB;
+use model::item::CHANNELS_DB;
 use model::response::ItemSource as _;
 use model::shards::{Layout, SLOTS, Stage, slot_of};
 use state::keystore::Keystore;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use model::operation::{CHANNELS_DB, Stamp};
+use model::item::{CHANNELS_DB, Stamp};
 use model::settings::SHARD_LAYOUT;
 use model::shards::{Layout, Member, Moves, ShardId, SlotMap, Stage};
 use model::transaction::{Edit, Effect, Effects};

@@ -5,7 +5,7 @@
 //! `DEL` removes it. In some runs, one of the types is a string long enough to be stored in chunks.
 
 use bytes::Bytes;
-use model::operation::{Db, ItemType};
+use model::item::{Db, ItemType};
 use model::transaction::ReplyShape;
 
 use super::verbs::{Span, Verb};

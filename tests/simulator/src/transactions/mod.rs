@@ -35,7 +35,7 @@ mod verbs;
 mod workload;
 
 use bytes::Bytes;
-use model::operation::Db;
+use model::item::Db;
 use model::transaction::{ReplyEncoding, ReplyShape};
 
 use crate::history::{Key, OpId, db_of};

@@ -3,7 +3,7 @@
 //! Most scripts take two keys in the same database. `ARGV` holds the operation's tag, an amount and
 //! the second key again. A script that can fail does so before it writes anything.
 
-use model::operation::SCRIPTS_DB;
+use model::item::SCRIPTS_DB;
 
 use crate::history::{Key, key_in};
 

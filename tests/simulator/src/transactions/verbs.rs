@@ -1,7 +1,7 @@
 //! The commands for lists, sets, sorted sets and streams that the simulated clients send.
 
 use bytes::Bytes;
-use model::operation::ItemType;
+use model::item::ItemType;
 
 use crate::history::{Key, key_name};
 

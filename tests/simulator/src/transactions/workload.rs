@@ -9,7 +9,7 @@
 //! | large collections | see `collections` |
 
 use bytes::Bytes;
-use model::operation::Db;
+use model::item::Db;
 use model::transaction::{ReplyEncoding, ReplyShape};
 
 use super::collections::Collections;

@@ -8,7 +8,7 @@
 //! has a `history-size`, no history may hold a value, and no checkpoint may hold an event. The
 //! rule ends with the first entry in an earlier format that keeps values regardless.
 
-use model::operation::Events;
+use model::item::Events;
 use model::settings::{HISTORY_SIZE, WATCHED};
 use model::version::KEY_HISTORY;
 use state::keystore::{HistoryPolicy, Keystore};

@@ -24,7 +24,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::collections::MAX_LEAF_BYTES;
-use model::operation::{EventId, EventKind, ItemType, StoreVerb};
+use model::item::{EventId, EventKind, ItemType};
+use model::operation::StoreVerb;
 use model::request::poll::EventsPoll;
 use model::transaction::Reply;
 

@@ -2,7 +2,7 @@
 //! for `oracle/watchers` to check.
 
 use bytes::Bytes;
-use model::operation::EventId;
+use model::item::EventId;
 use model::request::poll::{EventsPoll, EventsReply, TooOld};
 use model::request::watch::{ListItems, Page};
 use raft::Index;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::operation::EventId;
+use model::item::EventId;
 use model::request::Request;
 use model::request::poll::{EventsPoll, EventsReply, TooOld};
 use model::request::watch::{ListItems, Page};

@@ -19,7 +19,7 @@
 //! unless it is renewed, which the holder does every third of the TTL. To renew or release the
 //! lock, the holder first checks that the item still has its own value and then writes with `cas`,
 //! so a client never modifies another client's lock. Servers recognize locks by their format and
-//! neither evict nor flush them (see `common/model/src/operation/item.rs`).
+//! neither evict nor flush them (see `common/model/src/item/lock.rs`).
 //!
 //! # Fencing tokens
 //!
@@ -39,7 +39,8 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::operation::{LOCK_SUFFIX, StoreVerb, lock_holder, lock_value};
+use model::item::{LOCK_SUFFIX, lock_holder, lock_value};
+use model::operation::StoreVerb;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};

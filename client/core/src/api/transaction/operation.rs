@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use model::item::ItemType;
 use model::limits::MAX_LONG_KEY_BYTES;
-use model::operation::ItemType;
 use model::transaction::{self, Predicate};
 
 use super::output::OutputKind;

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use model::collections::Entries;
-use model::operation::ItemType;
+use model::item::ItemType;
 use model::transaction::Reply as Raw;
 
 /// The result of a transaction that has run.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
-use model::operation as raw;
+use model::item as raw;
 
 use crate::api::transaction::{Content, Found};
 

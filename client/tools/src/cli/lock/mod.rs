@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use client_core::api::lock::{Lock, LockOptions};
 use client_core::connection::protocol::check_key;
-use model::operation::LOCK_SUFFIX;
+use model::item::LOCK_SUFFIX;
 use nix::sys::signal::Signal;
 use nix::unistd::dup;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};

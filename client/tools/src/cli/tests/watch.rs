@@ -1,6 +1,6 @@
 use fake_server::packed;
 use fake_server::watch::{Script, answer, event, page, polled, set, too_old};
-use model::operation::{Event, EventId, EventKind, ItemType};
+use model::item::{Event, EventId, EventKind, ItemType};
 use model::request::poll::{EventsReply, PollReply};
 
 use super::*;

@@ -9,8 +9,8 @@ use client_core::api::transaction::{Condition, Op, Transaction};
 use client_core::error::Error;
 use model::commands::Spec;
 use model::commands::draft::CHANGES_PREFIX;
+use model::item::ItemType;
 use model::limits::item_bytes;
-use model::operation::ItemType;
 use model::settings::NOTIFY_KEYSPACE_EVENTS;
 
 use super::info::{Info, count_in};

@@ -2,7 +2,7 @@
 
 use client_core::api::cluster::Cluster;
 use client_core::api::transaction::Reply;
-use model::operation::{ItemType, LOCK_SUFFIX, lock_holder};
+use model::item::{ItemType, LOCK_SUFFIX, lock_holder};
 
 use super::info::count_in;
 use super::report::CopyError;

@@ -8,7 +8,7 @@
 use base::os::time::unix_ms;
 use client_core::error::Error;
 use model::collections::types::{Paging, StreamId};
-use model::operation::ItemType;
+use model::item::ItemType;
 
 use super::link::{Link, Reply, SourceError};
 use super::replies::{self, MAX_PAGE_BYTES, elements, values};

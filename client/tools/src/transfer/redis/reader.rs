@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use base::os::time::unix_ms;
 use model::commands::replication::Skipped;
+use model::item::ItemType;
 use model::limits::MAX_LONG_KEY_BYTES;
-use model::operation::ItemType;
 use model::rdb::{self, Element, Payload, ValueType};
 
 use super::cluster::SlotFilter;

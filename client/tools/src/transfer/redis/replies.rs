@@ -3,7 +3,7 @@
 //! The functions that return an `Option` return `None` if the reply has an unexpected shape.
 
 use model::collections::types::{Element, ElementKind, Idempotency, StreamId};
-use model::operation::ItemType;
+use model::item::ItemType;
 use model::rdb::estimate_entries_read;
 
 use super::link::{Reply, SourceError};

@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use client_core::api::cluster::Cluster;
 use client_core::api::transaction::{Reply, TransactionError, printable};
 use client_core::error::Error;
+use model::item::ItemType;
 use model::limits::MAX_ELEMENT_BYTES;
-use model::operation::ItemType;
 
 use super::cluster::SlotFilter;
 use super::report::CopyError;

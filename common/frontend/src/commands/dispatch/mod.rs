@@ -49,7 +49,7 @@ use bytes::{Bytes, BytesMut};
 use model::commands;
 use model::commands::{CLUSTER_DISABLED, Spec, Verb, wrong_arity};
 use model::limits::{MAX_COMMANDS, MAX_TRANSACTION_ARGS, SizeLimits};
-use model::operation::TopicKind;
+use model::message::TopicKind;
 use model::request::Request;
 use model::transaction::{Reply, Scope, Transaction, put_single};
 use protocol::Parsed;

@@ -2,7 +2,7 @@
 
 use model::commands;
 use model::commands::Verb;
-use model::operation::TopicKind;
+use model::message::TopicKind;
 use model::request::Request;
 use model::transaction::{Reply, ReplyEncoding};
 use protocol::resp::parse::Command;

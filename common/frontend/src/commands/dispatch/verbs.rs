@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use model::commands;
 use model::commands::{CLUSTER_DISABLED, NOT_IN_A_TRANSACTION, Verb};
-use model::operation::TopicKind;
+use model::message::TopicKind;
 use model::request::Request;
 use model::transaction::Reply;
 use protocol::resp::encode::all_commands;

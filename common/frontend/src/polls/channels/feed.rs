@@ -33,7 +33,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::operation::{Audience, EventId, Messages, TopicKind};
+use model::item::EventId;
+use model::message::{Audience, Messages, TopicKind};
 use model::request::channels::{OTHER_SHARD_PORT, Registration};
 use model::request::poll::{MessagesPoll, Poll, PollKind, PollReply};
 use model::transaction::{Reply, Transaction};

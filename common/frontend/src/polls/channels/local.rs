@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use base::os::sync::locked;
 use model::commands::draft::may_subscribe;
 use model::commands::glob;
-use model::operation::TopicKind;
+use model::message::TopicKind;
 use model::transaction::Reply;
 
 use super::hub::Hub;

@@ -89,7 +89,7 @@ impl Channels {
     }
 
     /// Sets whether the port is a replica of a shard, whose subscribers then miss the notifications
-    /// that [only masters send](model::operation::Message::is_sent_only_by_masters). Cluster
+    /// that [only masters send](model::message::Message::is_sent_only_by_masters). Cluster
     /// clients subscribe at every node, and would otherwise get each of them several times.
     pub fn set_replica(&self, is_replica: bool) {
         self.hub().is_replica = is_replica;

@@ -23,7 +23,7 @@ use std::task::Waker;
 
 use base::os::sync::locked;
 use bytes::Bytes;
-use model::operation::TopicKind;
+use model::message::TopicKind;
 use model::transaction::Transaction;
 use protocol::Topic;
 

@@ -9,7 +9,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::operation::EventId;
+use model::item::EventId;
 use model::request::poll::{ChangedKey, ChangesPoll, ChangesReply, Poll, PollKind, PollReply};
 
 use super::caches::Caches;

@@ -1,7 +1,7 @@
 //! Tests of the tracker, in which the test plays the leader and the connections.
 
 use bytes::Bytes;
-use model::operation::EventId;
+use model::item::EventId;
 use model::request::poll::{ChangedKey, ChangesReply, PollReply};
 use model::response::Refusal;
 use model::transaction::Reply;

@@ -16,7 +16,7 @@ use crate::commands::labels;
 use crate::commands::spec::{
     Access, FULL_PERMISSIONS, READS_CHANGES, ROUTED_BY_CURSOR, Spec, Verb, WRAPS,
 };
-use crate::operation::TopicKind;
+use crate::message::TopicKind;
 
 /// The prefix of the error returned when a command called by a script is denied.
 pub const SCRIPT_FAILURE: &str = "ERR ACL failure in script: ";

@@ -16,7 +16,7 @@ use super::effects::{
 use super::flushes::Flushes;
 use super::hunks::{self, Hunk, Hunks, common_ends};
 use super::small_map::SmallMap;
-use crate::operation::{DATABASES, Db, ItemType};
+use crate::item::{DATABASES, Db, ItemType};
 
 /// Values of at least this length are logged as a diff against the old value.
 const MIN_DIFF_BYTES: usize = 256;

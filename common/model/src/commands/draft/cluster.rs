@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use super::effects::{Edit, Effect};
 use super::items::Draft;
 use super::source::{QueueMeasurement, ServerInfo};
-use crate::operation::{CHANNELS_DB, Db};
+use crate::item::{CHANNELS_DB, Db};
 use crate::settings::{ClusterSettings, Entry, NOTIFY_KEYSPACE_EVENTS};
 
 impl<'a> Draft<'a> {

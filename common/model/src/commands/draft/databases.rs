@@ -16,7 +16,7 @@ use super::items::{Draft, is_lock};
 use super::numbering::{OwnedSwap, Swap, Swapped};
 use super::reply::Reply;
 use super::source::Size;
-use crate::operation::{CHANNELS_DB, DATABASES, Db, FIRST_HIGH_DB};
+use crate::item::{CHANNELS_DB, DATABASES, Db, FIRST_HIGH_DB};
 
 impl Draft<'_> {
     /// Converts a database number given by a client to a `Db`.

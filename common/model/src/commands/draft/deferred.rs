@@ -113,7 +113,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::operation::ItemType;
+    use crate::item::ItemType;
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]

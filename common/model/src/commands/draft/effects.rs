@@ -45,7 +45,7 @@
 //! number of database n. The flushes therefore use the old numbers, and all other changes use the
 //! new ones.
 //!
-//! A [slot](crate::operation::slot_of) is the number that identifies a database in the log. Format
+//! A [slot](crate::item::slot_of) is the number that identifies a database in the log. Format
 //! 6 adds slots 18 and above, and swaps with up to 256 origins. Format 7 adds change type 8.
 
 use bytes::BufMut;
@@ -54,8 +54,10 @@ use collections::Splices;
 use super::flushes::Flushes;
 use super::hunks::{Hunk, Hunks};
 use super::numbering::Swap;
+use crate::item::{Db, ItemType, put_slot, take_slot};
 use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
-use crate::operation::{Audience, Db, ItemType, put_fields, put_slot, take_slot};
+use crate::message::Audience;
+use crate::operation::put_fields;
 use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
 
 /// The maximum size of the fields that precede the reply, unless a database from 16 up is flushed.

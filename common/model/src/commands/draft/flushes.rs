@@ -6,7 +6,7 @@
 
 use bytes::BufMut;
 
-use crate::operation::{ALL_DATABASES, Db, db_in_slot, slot_of};
+use crate::item::{ALL_DATABASES, Db, db_in_slot, slot_of};
 
 const BITS: u16 = 7;
 const CONTINUES: u8 = 0x80;
@@ -108,7 +108,7 @@ mod tests {
     use collections::packing::put_number;
 
     use super::*;
-    use crate::operation::SCRIPTS_DB;
+    use crate::item::SCRIPTS_DB;
 
     #[test]
     fn encoding_matches_format_5_for_its_databases() {

@@ -16,7 +16,7 @@ use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_
 
 use super::effects::{Edit, Effects};
 use super::reply::Reply;
-use crate::operation::DATABASES;
+use crate::item::DATABASES;
 
 /// The maximum total size of the keys. Beyond this, the footprint becomes
 /// [partial](Footprint::is_partial).

@@ -31,8 +31,8 @@ use super::scan_index::ScanIndex;
 use super::scope::Scope;
 use super::script_calls::ScriptCalls;
 use super::source::{HistorySummary, Observed, Source, StoredItem};
+use crate::item::{Db, ItemType, ItemView, Stamp};
 use crate::limits::{MAX_ELEMENT_BYTES, MAX_LONG_KEY_BYTES, MAX_STRING_BYTES, SizeLimits};
-use crate::operation::{Db, ItemType, ItemView, Stamp};
 use crate::settings::{Class, ClusterSettings, KeyspaceEvents};
 
 /// The memory overhead of one change, excluding its key and value.

@@ -5,7 +5,7 @@
 //! stream once a minute. After a failover, `idle` may therefore be up to a minute too high until
 //! the consumer's next request.
 
-use crate::operation::Db;
+use crate::item::Db;
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};

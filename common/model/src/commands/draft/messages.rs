@@ -8,8 +8,9 @@ use super::changes::Item;
 use super::effects::{Edit, Effect};
 use super::items::Draft;
 use super::reply::Reply;
+use crate::item::CHANNELS_DB;
 use crate::limits::MAX_CHANNEL_BYTES;
-use crate::operation::{Audience, CHANNELS_DB};
+use crate::message::Audience;
 use crate::settings::Class;
 
 impl Draft<'_> {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::flushes::{Flushes, OwnedFlushes};
 use super::source::{Size, Source};
-use crate::operation::{Db, FIRST_HIGH_DB, ItemType};
+use crate::item::{Db, FIRST_HIGH_DB, ItemType};
 
 /// The combined result of one or more `SWAPDB` commands. Byte n is the number that database n had
 /// before, which is called its *origin*. The slice always covers databases 0 to 15, and extends

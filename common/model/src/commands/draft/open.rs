@@ -15,7 +15,7 @@ use collections::types::CollectionType;
 use super::changes::Item;
 use super::items::Draft;
 use super::reply::{Reply, WRONG_TYPE};
-use crate::operation::ItemType;
+use crate::item::ItemType;
 use crate::settings::Class;
 
 /// A working copy of a collection. Changes reach the draft only when the collection is saved.

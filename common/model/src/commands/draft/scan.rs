@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::budget::BYTES_PER_ITEM;
 use super::items::Draft;
 use super::scan_index::ScanIndex;
-use crate::operation::ItemType;
+use crate::item::ItemType;
 use crate::shards::slot_of;
 
 impl Draft<'_> {

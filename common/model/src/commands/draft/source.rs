@@ -19,8 +19,8 @@ use collections::types::{FieldDeadlines, StringView};
 
 use super::interpreter::KillSwitch;
 use super::last_seen::LastSeenTimes;
+use crate::item::{DATABASES, Db, EventId, FIRST_HIGH_DB, ItemType, Stamp};
 use crate::limits::MAX_PREFIX_BYTES;
-use crate::operation::{DATABASES, Db, EventId, FIRST_HIGH_DB, ItemType, Stamp};
 use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};
 
 /// An item as stored in the keystore.
@@ -94,7 +94,7 @@ pub trait Source {
     /// `revision`.
     fn was_stored_after(&self, db: Db, key: &[u8], revision: u64) -> bool;
 
-    /// Returns the keys of all [locks](crate::operation::ItemView::is_lock).
+    /// Returns the keys of all [locks](crate::item::ItemView::is_lock).
     fn locks(&self) -> BTreeSet<Bytes> {
         BTreeSet::new()
     }

@@ -18,8 +18,8 @@ use collections::types::Chunks;
 use super::changes::Item;
 use super::items::Draft;
 use super::reply::Reply;
+use crate::item::ItemType;
 use crate::limits::DEFAULT_MAX_VALUE_BYTES;
-use crate::operation::ItemType;
 
 /// A string shorter than this is logged again in full when it moves to another key.
 const MIN_CHUNKED_MOVE_BYTES: usize = 16 * 1024;

@@ -7,7 +7,7 @@ use super::strings::{expect_string, value_of};
 use crate::commands::arguments::is_keyword;
 use crate::commands::draft::{CommandResult, Draft, Item, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::operation::ItemType;
+use crate::item::ItemType;
 
 /// The rule that decides which bits are set in the result.
 #[derive(Clone, Copy)]

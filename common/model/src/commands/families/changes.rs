@@ -10,7 +10,7 @@ use collections::Entries;
 use crate::commands::draft::{CHANGES_PREFIX, CommandResult, Draft, Reply};
 use crate::commands::errors::NO_PERMISSION;
 use crate::commands::spec::{FULL_PERMISSIONS, INTERNAL, NO_KEY, STANDALONE, Spec};
-use crate::operation::{Event, EventKind, Events, ItemType};
+use crate::item::{Event, EventKind, Events, ItemType};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("changes.poll", -4, NO_KEY, reject_in_transaction).with(STANDALONE | INTERNAL),

@@ -21,9 +21,10 @@ use crate::commands::glob;
 use crate::commands::spec::{
     ALL_KEYS, FAST, FULL_PERMISSIONS, INTERNAL, NO_KEY, ONE_KEY, PUBLISHES, STANDALONE, Spec, Verb,
 };
+use crate::item::{CHANNELS_DB, ItemType};
 use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
-use crate::operation::TopicKind::{self, Channel, Pattern, Shard};
-use crate::operation::{Audience, CHANNELS_DB, ItemType};
+use crate::message::Audience;
+use crate::message::TopicKind::{self, Channel, Pattern, Shard};
 
 /// The keyword with which a port's registration reports how far it has delivered messages. It is
 /// sent in the `KIND` position of `channels.register`, because earlier releases ignore kinds that

@@ -14,8 +14,8 @@ use crate::commands::draft::{CommandResult, Draft, DumpStatus, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, error_quoting};
 use crate::commands::glob;
 use crate::commands::spec::{ADMIN, ANY_KEY, FULL_PERMISSIONS, NO_KEY, NO_SCRIPT, Spec, Verb};
+use crate::item::DATABASES;
 use crate::limits::MAX_SLOW_REQUESTS;
-use crate::operation::DATABASES;
 use crate::settings::directives::{self, Directive, REDACTED};
 use crate::settings::{
     BY_CLIENT, DEFAULT_USER, EVICT, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, Source, default_of,

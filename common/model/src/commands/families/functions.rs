@@ -24,8 +24,8 @@ use crate::commands::glob;
 use crate::commands::spec::{
     ANY_KEY, Access, DENY_OOM, FULL_PERMISSIONS, KeySpec, NO_KEY, NO_SCRIPT, READ_ONLY, Spec,
 };
+use crate::item::{CHANNELS_DB, ItemView};
 use crate::limits::MAX_LIBRARIES_BYTES;
-use crate::operation::{CHANNELS_DB, ItemView};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::script("fcall", -3, &[KeySpec::Counted(2)], fcall).with(FLAGS).acl(category::SCRIPTING),

@@ -16,7 +16,7 @@ use collections::types::{FieldDeadlines, Hash};
 use super::expiry;
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::spec::{ALL_KEYS, INTERNAL, Spec};
-use crate::operation::ItemType;
+use crate::item::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] =
     &[Spec::write(RELEASE_EXPIRIES, -2, ALL_KEYS, release).with(INTERNAL)];

@@ -16,7 +16,8 @@ use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Reply, SaveKind, ServerInfo};
 use crate::commands::errors::NO_PERMISSION;
 use crate::commands::spec::{ANY_KEY, NO_KEY, Spec, Verb};
-use crate::operation::{SCRIPTS_DB, TopicKind};
+use crate::item::SCRIPTS_DB;
+use crate::message::TopicKind;
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::read("info", -1, NO_KEY, info)
     .with(ANY_KEY)

@@ -32,8 +32,8 @@ use crate::commands::spec::{
     ALL_KEYS, ANY_KEY, AT_LEADER, BLIND, DENY_OOM, FULL_PERMISSIONS, INTERNAL, NO_KEY, ONE_KEY,
     Spec,
 };
+use crate::item::ItemType;
 use crate::limits::MAX_REPLY_DEPTH;
-use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("item.get", -2, ONE_KEY, get).with(INTERNAL),

@@ -10,7 +10,7 @@ use crate::commands::errors::{SAME_OBJECT, SYNTAX_ERROR};
 use crate::commands::spec::{
     ALL_KEYS, ANY_KEY, DENY_OOM, FAST, FULL_PERMISSIONS, NO_KEY, ONE_KEY, Spec, TWO_KEYS,
 };
-use crate::operation::{DATABASES, Db};
+use crate::item::{DATABASES, Db};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[

@@ -11,8 +11,8 @@ use crate::commands::arguments::{is_keyword, number};
 use crate::commands::draft::{CommandResult, Draft, Reply, ServerInfo};
 use crate::commands::errors::{NO_PERMISSION, SYNTAX_ERROR};
 use crate::commands::spec::{ANY_KEY, BLIND, FULL_PERMISSIONS, KeySpec, NO_KEY, Spec};
+use crate::item::{ItemType, SCRIPTS_DB};
 use crate::limits::{ITEM_OVERHEAD_BYTES, MIN_ITEM_OVERHEAD_BYTES, item_bytes};
-use crate::operation::{ItemType, SCRIPTS_DB};
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::family("memory", MEMORY)];
 

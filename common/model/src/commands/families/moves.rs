@@ -32,7 +32,7 @@ use crate::commands::arguments::{is_keyword, number};
 use crate::commands::draft::{CommandResult, Draft, Item, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{ANY_KEY, FULL_PERMISSIONS, INTERNAL, NO_KEY, Spec, since};
-use crate::operation::{CHANNELS_DB, Db, FIRST_HIGH_DB, ItemType};
+use crate::item::{CHANNELS_DB, Db, FIRST_HIGH_DB, ItemType};
 use crate::version::COPY_STAMPS;
 
 pub(crate) const COMMANDS: &[Spec] = &[

@@ -8,7 +8,7 @@ use crate::commands::arguments::integer;
 use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Item, Reply};
 use crate::commands::spec::{BLIND, KeySpec, NO_KEY, Spec};
-use crate::operation::ItemType;
+use crate::item::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::family("object", OBJECT)];
 

@@ -27,7 +27,7 @@ use crate::commands::double;
 use crate::commands::draft::{CommandResult, Draft, Reply, WRONG_TYPE};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{INTERNAL, ONE_KEY, Spec};
-use crate::operation::ItemType;
+use crate::item::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::read("item.page", -3, ONE_KEY, page).with(INTERNAL)];
 

@@ -20,7 +20,7 @@ use crate::commands::families::field_expiry::MAX_EXPIRY_MS;
 use crate::commands::families::held_expiry::held_ms;
 use crate::commands::families::keys::put_as_new;
 use crate::commands::spec::{DENY_OOM, ONE_KEY, Spec};
-use crate::operation::{DATABASES, Db, ItemType};
+use crate::item::{DATABASES, Db, ItemType};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[

@@ -26,8 +26,8 @@ use crate::commands::spec::{
     ANY_KEY, Access, BLIND, CommandFn, FULL_PERMISSIONS, KeySpec, NO_KEY, NO_SCRIPT, PUBLISHES,
     READ_ONLY, Spec, Verb, WRITES_IN_REDIS,
 };
+use crate::item::{CACHED_SCRIPT, ItemType, SCRIPTS_DB};
 use crate::limits::MAX_SCRIPTS_BYTES;
-use crate::operation::{CACHED_SCRIPT, ItemType, SCRIPTS_DB};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::script("eval", -3, &[KeySpec::Counted(2)], eval).acl(category::SCRIPTING),

@@ -32,7 +32,7 @@ use super::moves::HOLDS;
 use super::unacked::{UNACKED, UnackedPop};
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::spec::{ADMIN, ANY_KEY, AT_LEADER, FULL_PERMISSIONS, INTERNAL, NO_KEY, Spec};
-use crate::operation::CHANNELS_DB;
+use crate::item::CHANNELS_DB;
 use crate::settings::SHARD_LAYOUT;
 use crate::shards::messages::Answer;
 use crate::shards::{Contents, Layout};

@@ -20,7 +20,7 @@ use crate::commands::double;
 use crate::commands::draft::{CommandResult, Draft, Item, Reply, ReplyBuilder, Scope, WRONG_TYPE};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{ANY_KEY, DENY_OOM, KeySpec, ONE_KEY, Spec};
-use crate::operation::ItemType;
+use crate::item::ItemType;
 use crate::shards::{slot_of, slot_of_prefix};
 
 pub(crate) const COMMANDS: &[Spec] = &[

@@ -13,8 +13,8 @@ use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
 use crate::commands::spec::{
     ALL_KEYS, BLIND, DENY_OOM, FAST, KeySpec, ONE_KEY, PAIRS, SET_OPTIONS, Spec,
 };
+use crate::item::ItemType;
 use crate::limits::MAX_READ_REPLY_BYTES;
-use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("get", 2, ONE_KEY, get).with(FAST).acl(category::STRING),

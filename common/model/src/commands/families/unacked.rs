@@ -37,7 +37,7 @@ use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply, WRONG_
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{ANY_KEY, FULL_PERMISSIONS, INTERNAL, NO_KEY, NO_SCRIPT, Spec};
 use crate::commands::{double, glob};
-use crate::operation::{CHANNELS_DB, Db, ItemType};
+use crate::item::{CHANNELS_DB, Db, ItemType};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("indoubt", INDOUBT),

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use collections::types::SortedSet;
 
 use crate::commands::draft::{Draft, Reply};
+use crate::item::CHANNELS_DB;
 use crate::limits::SESSION_TTL;
-use crate::operation::CHANNELS_DB;
 
 /// The key of a sorted set in [`CHANNELS_DB`]. Each member is a big-endian tag, scored by the Unix
 /// time of its requeue in milliseconds.

@@ -15,7 +15,8 @@ use super::{
     ChangedKey, ChangesReply, EventsReply, KeysReply, MessagesReply, PollKind, PollReply,
     QueueTicket, TooOld,
 };
-use crate::operation::{EventId, Messages};
+use crate::item::EventId;
+use crate::message::Messages;
 use crate::request::watch;
 use crate::transaction::Reply::{self, Array, Boolean, Bulk, Integer};
 

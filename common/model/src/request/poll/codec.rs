@@ -23,8 +23,8 @@ use bytes::{Buf, Bytes};
 use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
 
 use super::{ChangesPoll, EventsPoll, KeysPoll, MessagesPoll, Poll, QueueTicket};
+use crate::item::EventId;
 use crate::limits::MAX_POLL_WAIT;
-use crate::operation::EventId;
 use crate::version::NEWEST;
 
 impl Poll {

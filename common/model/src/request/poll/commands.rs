@@ -25,8 +25,8 @@ use bytes::Bytes;
 
 use super::{ChangesPoll, EventsPoll, KeysPoll, MessagesPoll, Poll, QueueTicket};
 use crate::commands::integer;
+use crate::item::EventId;
 use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_PREFIXES};
-use crate::operation::EventId;
 use crate::request::waiter::{self};
 use crate::transaction::Reply::{self};
 use crate::transaction::{Args, ReplyEncoding, Transaction};

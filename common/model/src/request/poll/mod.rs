@@ -28,8 +28,8 @@ use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_
 
 use super::waiter::{BlockingCommand, replace_ids};
 use crate::commands::{Demand, Spec};
+use crate::item::{Event, EventId, Events};
 use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_BYTES, MAX_WATCHED_PREFIXES};
-use crate::operation::{Event, EventId, Events};
 use crate::transaction::Reply;
 
 /// How long the leader holds a client port's poll if there is nothing new.
@@ -303,7 +303,7 @@ pub struct MessagesPoll {
 /// The answer to a [`MessagesPoll`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MessagesReply {
-    /// The next [`Messages`](crate::operation::Messages).
+    /// The next [`Messages`](crate::message::Messages).
     pub encoded: Bytes,
     /// The cluster's ID. Positions in different clusters are not comparable.
     pub cluster: Bytes,

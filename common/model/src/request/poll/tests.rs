@@ -1,7 +1,7 @@
 use super::*;
 use crate::commands::NO_PERMISSION;
+use crate::item::EventKind;
 use crate::limits::{MAX_POLL_WAIT, MAX_PREFIX_BYTES, MAX_WATCHED_PREFIXES};
-use crate::operation::EventKind;
 use crate::request::waiter::BlockingCommand;
 use crate::request::watch::{ListItems, MALFORMED, Page, transaction};
 use crate::transaction::{Reply, ReplyEncoding, Transaction};

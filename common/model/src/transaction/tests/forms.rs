@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
+use crate::item::ItemType;
 use crate::limits::DEFAULT_MAX_VALUE_BYTES;
-use crate::operation::ItemType;
 use crate::transaction::OwnedFlushes;
 use crate::transaction::*;
 

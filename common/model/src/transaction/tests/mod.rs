@@ -27,8 +27,8 @@ use std::collections::BTreeMap;
 use collections::types::Chunks;
 use collections::{DetachedNodes, Tree};
 
+use crate::item::{Db, ItemType, Stamp};
 use crate::limits::DEFAULT_MAX_VALUE_BYTES;
-use crate::operation::{Db, ItemType, Stamp};
 use crate::settings::ClusterSettings;
 use crate::transaction::{
     Aborted, Base, Budget, Builder, CommandCallback, Edit, Interpreter, Reply, ReplyEncoding,

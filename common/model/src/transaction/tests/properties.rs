@@ -8,8 +8,8 @@ use proptest::test_runner::{RngAlgorithm, TestRng};
 
 use super::*;
 use crate::commands::{Access, Spec};
+use crate::item::Db;
 use crate::limits::MAX_LONG_KEY_BYTES;
-use crate::operation::Db;
 use crate::settings::{CLUSTER_CLIENTS, Change, Source::Options};
 
 const KEYS: &[&str] = &["string", "hash", "list", "set", "zset", "stream", "missing"];
@@ -173,7 +173,7 @@ fn every_command_behaves_as_its_spec_declares() {
             let effects = done.effects(None, &[]);
             let is_unchanged = effects.flushes.is_empty() && effects.changes.is_empty();
             let is_named = |db, key| {
-                db == crate::operation::CHANNELS_DB
+                db == crate::item::CHANNELS_DB
                     || transaction
                         .keys()
                         .map(|(db, key)| (Db::from(db), key))

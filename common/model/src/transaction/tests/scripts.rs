@@ -2,8 +2,8 @@
 //! [`Lines`].
 
 use super::*;
+use crate::item::SCRIPTS_DB;
 use crate::limits::MAX_SCRIPTS_BYTES;
-use crate::operation::SCRIPTS_DB;
 use crate::transaction::ShaHints;
 
 /// The SHA-1 of `ping`.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use cluster::control::{Cause, HandOver, MemberInfo, MemberRecord, Role};
 use cluster::ids::ServerId;
 use hashbrown::HashMap;
-use model::operation::Stamp;
+use model::item::Stamp;
 use model::version::OLDEST_PEER;
 use raft::{Change, NodeId, RoleKind, Term, Time};
 use serde::{Deserialize, Serialize};

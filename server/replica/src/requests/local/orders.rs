@@ -4,7 +4,7 @@
 //! `time`). Each entry's *stamp* holds that time, its offset from Unix time, and a format version.
 
 use cluster::control::OrderOutcome;
-use model::operation::Stamp;
+use model::item::Stamp;
 use model::settings::{Change, MAX_USERS, Source, USER};
 use state::command::Action;
 

@@ -4,7 +4,7 @@
 
 use bytes::BytesMut;
 use cluster::control::{HandOver, Trouble};
-use model::operation::Stamp;
+use model::item::Stamp;
 use model::shards::{Layout, Stage};
 use model::transaction::KillSwitch;
 use raft::{Entry, Index, NodeId, Term, TransferError};

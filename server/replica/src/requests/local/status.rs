@@ -12,7 +12,7 @@ use frontend::statistics::STATISTICS;
 use frontend::stats::{Stats, resets};
 use model::collections::types::{CollectionType, Hash};
 use model::commands::{HOLDS, abandoned_holds};
-use model::operation::CHANNELS_DB;
+use model::item::CHANNELS_DB;
 use model::response::{Response, Statistics};
 use raft::Membership;
 

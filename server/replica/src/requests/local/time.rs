@@ -30,7 +30,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::control::{OrderOutcome, ToPeer};
-use model::operation::Stamp;
+use model::item::Stamp;
 use model::settings::ClusterSettings;
 use raft::{NodeId, Term, Time};
 

@@ -8,7 +8,7 @@
 //! directory afterward. A server with an outdated log therefore exits when it meets such a member.
 
 use cluster::control::MemberRecord;
-use model::operation::Stamp;
+use model::item::Stamp;
 use model::version::OLDEST_PEER;
 use raft::NodeId;
 use state::command::Action;

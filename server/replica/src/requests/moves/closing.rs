@@ -17,7 +17,7 @@
 
 use model::collections::types::{CollectionType, Hash};
 use model::commands::{IN_DOUBT_AFTER, UNACKED, UnackedPop};
-use model::operation::CHANNELS_DB;
+use model::item::CHANNELS_DB;
 use model::request::settlements::Settlements;
 use model::shards::messages::{Answer, Body};
 use model::shards::{Export, Layout, Slots, slot_of};

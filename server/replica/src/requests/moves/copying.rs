@@ -23,7 +23,7 @@
 
 use model::collections::types::{CollectionType, Hash};
 use model::commands::LIBRARIES;
-use model::operation::CHANNELS_DB;
+use model::item::CHANNELS_DB;
 use model::shards::messages::{Answer, Body};
 use model::shards::{Epoch, Export};
 use raft::{Index, Time};

@@ -1,6 +1,6 @@
 //! A leader's access to its log while it moves slots.
 
-use model::operation::{CHANNELS_DB, Stamp};
+use model::item::{CHANNELS_DB, Stamp};
 use model::settings::SHARD_LAYOUT;
 use model::shards::{Layout, Stage};
 use model::transaction::{Edit, Effect, Effects, Source};

@@ -6,7 +6,7 @@
 //! all servers have. It keeps no state per port, so the next leader can continue from the same
 //! position.
 
-use model::operation::EventId;
+use model::item::EventId;
 use model::request::poll::{ChangedKey, ChangesPoll, ChangesReply, PollReply};
 use model::response::Refusal;
 use raft::Time;

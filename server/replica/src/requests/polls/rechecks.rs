@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::operation::Db;
+use model::item::Db;
 use raft::Time;
 
 type Key = (Db, Bytes);

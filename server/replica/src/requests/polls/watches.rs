@@ -21,8 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
+use model::item::{Event, EventId};
 use model::limits::MAX_POLLS;
-use model::operation::{Event, EventId};
 use model::request::poll::{EventsPoll, EventsReply, PollReply};
 use model::transaction::Reply;
 use raft::{NodeId, Time};

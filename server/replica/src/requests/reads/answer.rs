@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 
 use model::commands::draft::check_slots;
-use model::operation::{Marks, Operation};
+use model::item::Marks;
+use model::operation::Operation;
 use model::request::Request;
 use model::response::{Hit, ItemSource as _, Refusal, Response};
 use model::transaction::{REPLY_TOO_LARGE, ReplyEncoding};

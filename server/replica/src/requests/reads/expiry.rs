@@ -17,7 +17,8 @@ use std::collections::BTreeSet;
 
 use model::commands::Spec;
 use model::commands::draft::CHANGES_PREFIX;
-use model::operation::{Db, Target, packed_keys};
+use model::item::Db;
+use model::operation::{Target, packed_keys};
 use model::request::Request;
 use model::transaction::{Args, Transaction};
 use raft::{Body, Index};

@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::collections::Tree;
+use model::item::ItemView;
 use model::limits::SESSION_TTL;
-use model::operation::{ItemView, packed_keys};
+use model::operation::packed_keys;
 use model::request::Request;
 use model::response::{ItemSource, ItemWithUsage, MissReason};
 use state::command::{Command, RequestId};

@@ -1,7 +1,7 @@
 //! Tests for a full store as Redis clients see it: what frees memory, what counts as a use, and
 //! what is evicted.
 
-use model::operation::SCRIPTS_DB;
+use model::item::SCRIPTS_DB;
 use model::settings::EvictionPolicy;
 use model::transaction::Budget;
 use state::keystore::KeystoreLimits;

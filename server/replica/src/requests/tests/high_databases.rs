@@ -1,6 +1,6 @@
 //! Tests for databases 16 and above.
 
-use model::operation::EventKind;
+use model::item::EventKind;
 
 use super::*;
 

@@ -127,7 +127,7 @@ fn changes_that_exceed_a_part_are_joined_from_their_fragments() {
         cluster.command(id, "lrange l 0 -1").is(&format!("*3 $1 x $4000 {value} $1 y"));
         let ring = cluster.driver(id).local.keystore.ring();
         let encoded = ring.read(ring.oldest(), usize::MAX).unwrap();
-        let messages = model::operation::Messages(&encoded).map(|it| (it.channel, it.payload));
+        let messages = model::message::Messages(&encoded).map(|it| (it.channel, it.payload));
         assert_eq!(Vec::from_iter(messages), [(&b"news"[..], value.as_bytes())]);
     }
 }

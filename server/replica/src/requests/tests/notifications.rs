@@ -1,7 +1,8 @@
 //! Tests for `CONFIG SET`, and for the keyspace notifications that a comparison with Redis cannot
 //! cover.
 
-use model::operation::{Audience, EventId, Messages};
+use model::item::EventId;
+use model::message::{Audience, Messages};
 use model::settings::{Change, EVICT, EvictionPolicy, Source};
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::operation::lock_value;
+use model::item::lock_value;
 use model::request::poll::TooOld;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

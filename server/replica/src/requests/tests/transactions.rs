@@ -66,7 +66,7 @@ fn the_revision_of_a_watch_is_before_the_next_write_of_its_batch() {
 #[test]
 fn item_made_a_lock_survives_flush_in_same_transaction() {
     let mut cluster = Cluster::led(3);
-    cluster.play(1, &set("a.lock", &model::operation::lock_value("me", 1)));
+    cluster.play(1, &set("a.lock", &model::item::lock_value("me", 1)));
     cluster.command(1, "expire a.lock 50; flushdb; exists a.lock").is("*3 :1 +OK :1");
     cluster.command(2, "ttl a.lock").is(":50");
 }

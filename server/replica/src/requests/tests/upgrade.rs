@@ -1,6 +1,6 @@
 //! Tests for the format in which a leader writes, and for taking over a log of an old release.
 
-use model::operation::Stamp;
+use model::item::Stamp;
 use model::version::{FIRST_FORMAT, NEWEST, OLDEST_PEER};
 use raft::NodeId;
 use state::command::{Action, Command, Payload};

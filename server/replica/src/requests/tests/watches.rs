@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::operation::EventId;
+use model::item::EventId;
 use model::request::poll::{EventsPoll, EventsReply, TooOld};
 use model::transaction::Reply;
 use model::version::KEY_HISTORY;

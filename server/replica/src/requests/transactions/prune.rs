@@ -5,8 +5,8 @@
 //! once it is applied.
 
 use model::commands::REMOVE_EXPIRED_FIELDS;
+use model::item::Stamp;
 use model::limits::MAX_ITEM_BYTES;
-use model::operation::Stamp;
 use model::transaction::{Builder, Reply, ReplyEncoding, ReplyShape, Transaction};
 use raft::{Index, Term, Time};
 

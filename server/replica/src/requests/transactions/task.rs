@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use model::operation::Stamp;
+use model::item::Stamp;
 use model::request::Request;
 use model::response::Response;
 use model::transaction::{
@@ -178,7 +178,7 @@ pub(crate) fn is_large_read(done: &RunOutput) -> bool {
 pub(crate) fn stored_by(effects: &Effects<'_>) -> usize {
     effects
         .iter()
-        .filter(|effect| effect.db < model::operation::DATABASES)
+        .filter(|effect| effect.db < model::item::DATABASES)
         .filter(|effect| {
             matches!(effect.edit, Edit::Put(_) | Edit::Splice(Spliced { is_last: true, .. }))
         })

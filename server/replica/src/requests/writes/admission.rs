@@ -22,7 +22,8 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use model::operation::{OpenSession, Operation, Stamp};
+use model::item::Stamp;
+use model::operation::{OpenSession, Operation};
 use model::response::{Prefetcher, Refusal};
 use raft::{Index, Term, Time};
 use state::command::Action;

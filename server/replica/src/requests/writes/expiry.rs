@@ -14,7 +14,7 @@
 //! This module also schedules the *sweep*, which scans the keystore in small steps and frees
 //! expired and deleted items.
 
-use model::operation::EXPIRY_STEP_MS;
+use model::item::EXPIRY_STEP_MS;
 use raft::{Index, Time};
 use state::command::Action;
 use state::keystore::Keystore;

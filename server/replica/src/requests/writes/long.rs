@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use base::telemetry::counts::Counted;
-use model::operation::Stamp;
+use model::item::Stamp;
 use model::transaction::{Effects, KillSwitch, OUT_OF_MEMORY, Reply};
 use raft::{Index, Term};
 use script::Scripts;

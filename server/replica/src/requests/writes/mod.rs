@@ -13,7 +13,8 @@ pub(super) mod transactions;
 pub(super) mod unlogged;
 
 use base::telemetry::counts::Counted;
-use model::operation::{Outcome, Stamp};
+use model::item::Stamp;
+use model::operation::Outcome;
 use model::request::Request;
 use model::response::{Refusal, Response};
 use model::transaction::Effects;

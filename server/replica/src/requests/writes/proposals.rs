@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use frontend::Wait;
-use model::operation::Stamp;
+use model::item::Stamp;
 use raft::{Entry, Index, Term};
 use state::command::{Command, MAX_STAMP_BYTES, Payload};
 

@@ -9,7 +9,8 @@
 //! A shard refuses memcached writes, because they would be applied without any check of their
 //! slots.
 
-use model::operation::{Operation, Stamp};
+use model::item::Stamp;
+use model::operation::Operation;
 use model::response::Refusal;
 use model::transaction::Source;
 

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use frontend::LogPosition;
+use model::item::Stamp;
 use model::limits::REPLY_PART_BYTES;
-use model::operation::Stamp;
 use model::response::PREFETCH_KEYS;
 use model::settings::Class;
 use model::transaction::{OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, Requirements, RunOutput};

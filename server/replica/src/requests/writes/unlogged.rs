@@ -37,8 +37,8 @@
 use std::collections::VecDeque;
 
 use frontend::Wait;
+use model::item::Stamp;
 use model::limits::SESSION_REFRESHED_AFTER;
-use model::operation::Stamp;
 use model::transaction::{ReplyEncoding, RunOutput, Transaction};
 use raft::{Index, Term};
 use state::keystore::Keystore;

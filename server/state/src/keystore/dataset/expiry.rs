@@ -21,7 +21,8 @@
 
 use std::sync::Arc;
 
-use model::operation::{Db, EXPIRY_STEP_MS, EventKind, ItemView, NewValue, SCRIPTS_DB, Stamp};
+use model::item::{Db, EXPIRY_STEP_MS, EventKind, ItemView, SCRIPTS_DB, Stamp};
+use model::operation::NewValue;
 use model::response::MissReason;
 
 use super::Dataset;

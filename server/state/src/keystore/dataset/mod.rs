@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use model::operation::{EXPIRY_STEP_MS, Stamp};
+use model::item::{EXPIRY_STEP_MS, Stamp};
 use model::response::{ItemSource, ItemWithUsage, MissReason, PREFETCH_KEYS};
 use model::settings::ClusterSettings;
 

@@ -7,11 +7,10 @@
 use bytes::Bytes;
 use collections::types::Chunks;
 use collections::{DetachedNodes, Journaled, MAX_LEAF_BYTES, Splices, Tree};
+use model::item::{EventKind, ItemType, ItemView, Marks, Stamp};
 use model::limits::MAX_ITEM_BYTES;
-use model::operation::{
-    Audience, Change, EventKind, ItemType, ItemView, Marks, NewValue, Operation, Outcome, Stamp,
-    Target, packed_keys,
-};
+use model::message::Audience;
+use model::operation::{Change, NewValue, Operation, Outcome, Target, packed_keys};
 use model::response::Prefetcher;
 use model::transaction::{Base, Edit, Effect, Put, Spliced, Swap};
 

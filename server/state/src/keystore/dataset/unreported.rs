@@ -9,7 +9,8 @@
 //! The list is not part of the replicated state, and never affects what an entry does. A server
 //! that starts or installs a snapshot during the move knows only the expiries from then on.
 
-use model::operation::{Audience, CHANNELS_DB};
+use model::item::CHANNELS_DB;
+use model::message::Audience;
 use model::shards::{Epoch, Layout, Slots, slot_of};
 use model::transaction::{Edit, Effect};
 

@@ -9,10 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use collections::{DetachedNodes, Splices, Tree};
-use model::operation::{
-    Audience, Db, EventKind, ItemView, NewValue, Operation, Outcome, Stamp, Target, packed_keys,
-    step_of,
-};
+use model::item::{Db, EventKind, ItemView, Stamp, step_of};
+use model::message::Audience;
+use model::operation::{NewValue, Operation, Outcome, Target, packed_keys};
 use model::response::MissReason;
 use model::shards::Layout;
 use model::transaction::{Edit, Effect, Swap};

@@ -14,7 +14,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use model::operation::{Db, EventKind, Stamp};
+use model::item::{Db, EventKind, Stamp};
 use model::settings::KeyspaceEvents;
 
 use super::history::History;

@@ -6,7 +6,8 @@ pub(super) mod history;
 pub(super) mod notifications;
 mod ring;
 
-use model::operation::{Audience, Db, EventId, Stamp};
+use model::item::{Db, EventId, Stamp};
+use model::message::Audience;
 use model::settings::{Class, KeyspaceEvents};
 
 use crate::keystore::items::{Garbage, Keyspace, WorkShare};

@@ -5,7 +5,9 @@
 //! the same messages with the same ids. They are part of the rules for applying entries, so
 //! changing them requires a new format version.
 
-use model::operation::{Audience, Db, Meta, Operation, Plain, StoreVerb};
+use model::item::Db;
+use model::message::Audience;
+use model::operation::{Meta, Operation, Plain, StoreVerb};
 use model::settings::{Class, KeyspaceEvents};
 
 use super::ring::Ring;

@@ -20,10 +20,11 @@ use collections::packing::take_bytes;
 use collections::types::{CollectionType, Hash};
 use model::commands::draft::may_receive;
 use model::commands::{PORTS, SILENT_PORT, delivered_index, glob, subscriptions_key};
+use model::item::{CHANNELS_DB, EventId};
 use model::limits::{
     LARGE_MESSAGES_BYTES, MAX_ENTRY_MESSAGE_BYTES, MAX_ITEM_BYTES, MESSAGE_RING_BYTES,
 };
-use model::operation::{Audience, CHANNELS_DB, EventId, Message, Messages, Omission, TopicKind};
+use model::message::{Audience, Message, Messages, Omission, TopicKind};
 
 use crate::keystore::items::Keyspace;
 

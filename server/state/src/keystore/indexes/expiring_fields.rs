@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use collections::types::FieldDeadlines;
-use model::operation::Db;
+use model::item::Db;
 
 use crate::keystore::items::{DatabaseId, ItemRef, Keyspace};
 

@@ -17,8 +17,8 @@
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
+use model::item::Db;
 use model::limits::MAX_LONG_KEY_BYTES;
-use model::operation::Db;
 
 use crate::keystore::items::{Keyspace, SHARDS};
 

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
-use model::operation::LOCK_SUFFIX;
+use model::item::LOCK_SUFFIX;
 
 use crate::keystore::items::{DatabaseId, ItemRef};
 

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use collections::types::{CollectionType, List, SortedSet, Stream};
 use collections::{Collection, Entries};
 use model::commands::glob;
-use model::operation::{Db, ItemType};
+use model::item::{Db, ItemType};
 use model::transaction::{Backlog, QueueMeasurement};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -10,7 +10,7 @@ pub(super) mod removals;
 mod script_cache;
 
 use model::commands::draft::LastSeenTimes;
-use model::operation::{ItemView, SCRIPTS_DB};
+use model::item::{ItemView, SCRIPTS_DB};
 
 use crate::keystore::items::{DatabaseId, ItemRef};
 use deadlines::Deadlines;

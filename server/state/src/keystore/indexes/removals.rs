@@ -139,7 +139,7 @@ mod tests {
         assert!((0..250_000).all(|key| removals.may_have_stored_after(hash(key), 999 + key)));
         assert!((250_000..350_000).all(|key| !removals.may_have_stored_after(hash(key), 999)));
         assert!(
-            (1..model::operation::ALL_DATABASES)
+            (1..model::item::ALL_DATABASES)
                 .all(|db| !removals.may_have_stored_after(hash_in_db(hash(7), DatabaseId(db)), 999))
         );
     }

@@ -10,7 +10,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use model::operation::{CACHED_SCRIPT, SCRIPTS_DB, pack_any_key};
+use model::item::{CACHED_SCRIPT, SCRIPTS_DB};
+use model::operation::pack_any_key;
 
 use crate::keystore::items::{Garbage, ItemRef};
 

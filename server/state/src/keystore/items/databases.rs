@@ -15,7 +15,7 @@
 //! swapped.
 
 use bytes::BufMut;
-use model::operation::{DATABASES, Db, FIRST_HIGH_DB, db_in_slot, slot_of};
+use model::item::{DATABASES, Db, FIRST_HIGH_DB, db_in_slot, slot_of};
 use model::transaction::Swap;
 
 /// The permanent id of a database. Unlike the database's number, it is not changed by `SWAPDB`.

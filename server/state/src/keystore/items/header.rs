@@ -28,7 +28,7 @@
 //!   expires `early_ms` before that step (from format 2 on). `deadline_ms` holds deadlines that
 //!   steps cannot express, such as those after 2088.
 
-use model::operation::{EXPIRY_STEP_MS, ItemView, Marks};
+use model::item::{EXPIRY_STEP_MS, ItemView, Marks};
 
 use super::databases::DatabaseId;
 

@@ -4,7 +4,8 @@
 //! `slabs`.
 
 use collections::Tree;
-use model::operation::{ItemView, NewValue};
+use model::item::ItemView;
+use model::operation::NewValue;
 use triomphe::{Arc, ThinArc};
 
 use super::header::{Header, ItemFields};

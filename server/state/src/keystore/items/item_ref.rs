@@ -4,10 +4,10 @@
 use bytes::{BufMut, Bytes};
 use collections::types::FieldDeadlines;
 use collections::{Totals, Tree};
-use model::limits::{ITEM_OVERHEAD_BYTES, MAX_KEY_BYTES, MAX_LONG_KEY_BYTES, item_bytes};
-use model::operation::{
+use model::item::{
     ALL_DATABASES, Db, EXPIRY_STEP_MS, ItemType, ItemView, Marks, is_plain_key, step_of,
 };
+use model::limits::{ITEM_OVERHEAD_BYTES, MAX_KEY_BYTES, MAX_LONG_KEY_BYTES, item_bytes};
 
 use super::databases::DatabaseId;
 use super::detached::{detached_bytes, detached_value};

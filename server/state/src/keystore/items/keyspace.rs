@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use model::operation::{CHANNELS_DB, Db, SCRIPTS_DB, Stamp};
+use model::item::{CHANNELS_DB, Db, SCRIPTS_DB, Stamp};
 use model::shards::{Layout, slot_of};
 use model::transaction::Size;
 

@@ -13,7 +13,7 @@
 //! All databases share the table. The same key falls into a different group in each database
 //! ([`hash_in_db`]), so the items within a shard can be distinguished by key alone.
 
-use model::operation::ALL_DATABASES;
+use model::item::ALL_DATABASES;
 
 use super::databases::DatabaseId;
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
-use model::operation::Stamp;
+use model::item::Stamp;
 use model::response::MissReason;
 use model::version::FIRST_FORMAT;
 

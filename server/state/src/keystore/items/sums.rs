@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 
-use model::operation::{EXPIRY_STEP_MS, step_of};
+use model::item::{EXPIRY_STEP_MS, step_of};
 use model::transaction::Size;
 
 use super::databases::{DatabaseId, PerDatabase};

@@ -14,7 +14,7 @@
 use std::hint::black_box;
 
 use collections::{Splices, Tree};
-use model::operation::{Db, ItemType};
+use model::item::{Db, ItemType};
 use model::response::PREFETCH_KEYS;
 use model::transaction::Edit;
 

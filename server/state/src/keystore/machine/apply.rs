@@ -21,7 +21,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::operation::{DATABASES, OpenSession, Operation, Outcome, Stamp};
+use model::item::{DATABASES, Stamp};
+use model::operation::{OpenSession, Operation, Outcome};
 use model::response::PREFETCH_KEYS;
 use model::transaction::{Edit, Effect, Effects, Reply};
 

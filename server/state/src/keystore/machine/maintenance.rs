@@ -8,7 +8,7 @@
 use std::io;
 
 use bytes::Bytes;
-use model::operation::Db;
+use model::item::Db;
 
 use super::Keystore;
 use crate::keystore::dataset::saved_usages::{self, SavedUsages};

@@ -223,8 +223,7 @@ impl Keystore {
         let Some((place, old)) = table.find(hash, |item| item.key() == key) else { return false };
         // Flip a bit that clients do not notice: it moves the deadline, if there is one, by
         // millions of years.
-        let item =
-            model::operation::ItemView { deadline_ms: old.deadline_ms() ^ 1 << 62, ..old.view() };
+        let item = model::item::ItemView { deadline_ms: old.deadline_ms() ^ 1 << 62, ..old.view() };
         indexes.deadlines.change(hash, old.deadline_ms(), item.deadline_ms);
         let head = super::items::ItemFields { item, database: old.database(), index: old.index() };
         let mut scratch = super::items::Scratch::default();

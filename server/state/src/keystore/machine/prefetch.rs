@@ -1,6 +1,6 @@
 //! Loads the items that are about to be used into the CPU cache, many at a time.
 
-use model::operation::Db;
+use model::item::Db;
 use model::response::PREFETCH_KEYS;
 
 use super::Keystore;

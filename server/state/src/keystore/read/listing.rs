@@ -10,8 +10,8 @@
 
 use std::collections::BTreeSet;
 
+use model::item::{Event, EventId, EventKind, ItemType, ItemView, Stamp, is_plain_key};
 use model::limits::MAX_PAGE_BYTES;
-use model::operation::{Event, EventId, EventKind, ItemType, ItemView, Stamp, is_plain_key};
 use model::request::List;
 use model::request::watch::{ListItems, Page as ItemsPage};
 use model::response::Response;

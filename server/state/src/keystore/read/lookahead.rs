@@ -31,8 +31,9 @@ use std::sync::OnceLock;
 
 use collections::{DetachedNodes, Splices, Tree};
 use hashbrown::HashTable;
+use model::item::{Db, EventKind, ItemView, Stamp};
 use model::limits::ITEM_OVERHEAD_BYTES;
-use model::operation::{Db, EventKind, ItemView, NewValue, Stamp, any_packed_keys};
+use model::operation::{NewValue, any_packed_keys};
 use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::Swap;
 

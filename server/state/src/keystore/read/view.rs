@@ -11,8 +11,8 @@ use bytes::Bytes;
 use collections::Totals;
 use collections::types::Chunks;
 use model::commands::draft::LastSeenTimes;
+use model::item::{DATABASES, Db, FIRST_HIGH_DB, ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::limits::{ITEM_OVERHEAD_BYTES, item_bytes};
-use model::operation::{DATABASES, Db, FIRST_HIGH_DB, ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::{
     BYTES_PER_ITEM, Edit, Effect, Effects, HistorySummary, QueueMeasurement, Reply, RunOutput,

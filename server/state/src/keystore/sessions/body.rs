@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use collections::packing::{put_bytes, take_bytes, take_u8};
-use model::operation::Db;
+use model::item::Db;
 use model::transaction::Reply;
 
 use crate::keystore::items::{Item, ItemRef};

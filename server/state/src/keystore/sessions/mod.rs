@@ -48,7 +48,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use model::operation::{Outcome, Stamp};
+use model::item::Stamp;
+use model::operation::Outcome;
 
 use super::items::hash;
 use crate::command::RequestId;

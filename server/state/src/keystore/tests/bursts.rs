@@ -1,7 +1,7 @@
 //! Tests that an entry with very many events is spread over several turns, and breaks only the
 //! watches that match those events.
 
-use model::operation::Events;
+use model::item::Events;
 use model::request::poll::{EventsPoll, TooOld};
 use model::transaction::{Edit, Effect, Effects, Flushes, Put, Reply};
 

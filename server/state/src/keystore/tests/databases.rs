@@ -1,7 +1,8 @@
 //! Tests of databases, item types, keys of any length, and the effects and replies of transactions.
 
+use model::item::{CHANNELS_DB, Db, ItemType};
 use model::limits::MAX_LONG_KEY_BYTES;
-use model::operation::{CHANNELS_DB, Db, DeletePrefix, Flush, ItemType, Store, StoreVerb};
+use model::operation::{DeletePrefix, Flush, Store, StoreVerb};
 use model::request::poll::EventsPoll;
 use model::response::ItemSource;
 use model::settings::EvictionPolicy;

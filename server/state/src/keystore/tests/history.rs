@@ -1,7 +1,8 @@
 //! Tests that events match the changes, are identical on all replicas, and can be read without
 //! omissions.
 
-use model::operation::{Db, Event, EventKind, Events, ItemType, pack_any_key};
+use model::item::{Db, Event, EventKind, Events, ItemType};
+use model::operation::pack_any_key;
 use model::request::poll::{EventsPoll, TooOld};
 use model::request::watch::ListItems;
 use model::transaction::{Edit, Effect, Effects, OwnedFlushes, Put, Reply};

@@ -1,6 +1,7 @@
 //! Compares the behavior of locks under flushes, prefix deletes and evictions with a plain map.
 
-use model::operation::{Stamp, packed_keys};
+use model::item::Stamp;
+use model::operation::packed_keys;
 use model::settings::EvictionPolicy;
 
 use super::*;

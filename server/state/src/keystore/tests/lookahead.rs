@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use model::item::{CHANNELS_DB, Db, ItemType, lock_value};
 use model::operation::{
-    Arithmetic, CHANNELS_DB, Db, Delete, DeletePrefix, Delta, Fetch, Flush, ItemType, Store,
-    StoreVerb, Touch, lock_value, pack_any_key,
+    Arithmetic, Delete, DeletePrefix, Delta, Fetch, Flush, Store, StoreVerb, Touch, pack_any_key,
 };
 use model::transaction::{
     Edit, Effect, Effects, OwnedFlushes, Put, Reply, ServerInfo, Source, StoredItem, Swap,

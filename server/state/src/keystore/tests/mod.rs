@@ -24,9 +24,10 @@ mod write_count;
 
 use std::collections::BTreeMap;
 
+use model::item::{EventId, Marks, SCRIPTS_DB, Stamp};
 use model::operation::{
-    Arithmetic, Delete, DeletePrefix, Delta, EventId, Fetch, Flush, Marks, OpenSession, Operation,
-    Outcome, SCRIPTS_DB, Stamp, Store, StoreVerb, Touch, pack_key,
+    Arithmetic, Delete, DeletePrefix, Delta, Fetch, Flush, OpenSession, Operation, Outcome, Store,
+    StoreVerb, Touch, pack_key,
 };
 use proptest::prelude::*;
 

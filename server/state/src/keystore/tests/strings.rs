@@ -1,7 +1,8 @@
 //! Compares strings in all their representations with a plain vector, using the commands of both
 //! protocols.
 
-use model::operation::{Event, EventKind, Events, Plain, Terms, lock_value};
+use model::item::{Event, EventKind, Events, lock_value};
+use model::operation::{Plain, Terms};
 use model::transaction::Source;
 
 use super::trees::{NOW, apply, command, events, keystore, run, view, watching};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use model::operation::ItemView;
+use model::item::ItemView;
 use proptest::prelude::*;
 
 use crate::keystore::items::{

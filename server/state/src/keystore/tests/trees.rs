@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 
 use collections::Entries;
+use model::item::{Event, EventKind, Events, ItemType};
 use model::limits::MAX_STRING_BYTES;
-use model::operation::{Event, EventKind, Events, ItemType};
 use model::request::poll::EventsPoll;
 use model::transaction::{
     Aborted, Budget, Builder, CommandCallback, Interpreter, Reply, ReplyEncoding, ReplyShape,

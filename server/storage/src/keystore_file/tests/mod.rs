@@ -6,10 +6,9 @@ mod random;
 use std::collections::BTreeMap;
 use std::fs;
 
-use model::operation::{
-    Arithmetic, Audience, CHANNELS_DB, Delta, OpenSession, Operation, Outcome, Stamp, Store,
-    StoreVerb,
-};
+use model::item::{CHANNELS_DB, Stamp};
+use model::message::Audience;
+use model::operation::{Arithmetic, Delta, OpenSession, Operation, Outcome, Store, StoreVerb};
 use model::transaction::{Edit, Effect, Effects, Swap};
 use raft::{Membership, NodeId};
 use state::command::{Action, Command, RequestId};

@@ -2,7 +2,8 @@
 //! that never restarts.
 
 use bytes::Bytes;
-use model::operation::{DeletePrefix, Flush, LOCK_SUFFIX, Stamp, strategies};
+use model::item::{LOCK_SUFFIX, Stamp};
+use model::operation::{DeletePrefix, Flush, strategies};
 use proptest::prelude::*;
 
 use super::*;

@@ -14,8 +14,8 @@ use bytes::BytesMut;
 use model::commands::RELEASE_EXPIRIES;
 use model::commands::acl::{Renames, User};
 use model::commands::replication::{OwnedArgs, Skipped, Translator};
+use model::item::{DATABASES, ItemType, Stamp};
 use model::limits::MAX_STRING_BYTES;
-use model::operation::{DATABASES, ItemType, Stamp};
 use model::rdb::{Omissions, Section, Snapshot};
 use model::transaction::{
     Budget, Effects, Reply, ReplyEncoding, ServerInfo, SnapshotPart, Transaction, put_single,

@@ -13,7 +13,7 @@ use model::collections::types::{
     TypedCollection,
 };
 use model::collections::{Collection, Entries, Entry, Splice};
-use model::operation::{Db, ItemType, Stamp};
+use model::item::{Db, ItemType, Stamp};
 use model::transaction::{Base, Spliced};
 
 /// A printable part of a collection. Deadlines are in Unix milliseconds.

@@ -8,10 +8,8 @@ use std::io::{self, Write};
 
 use model::collections::types::Element;
 use model::commands::double_text;
-use model::operation::{
-    CHANNELS_DB, Db, Description, ItemType, Operation, SCRIPTS_DB, Stamp, any_packed_keys,
-    deadline_ms,
-};
+use model::item::{CHANNELS_DB, Db, ItemType, SCRIPTS_DB, Stamp};
+use model::operation::{Description, Operation, any_packed_keys, deadline_ms};
 use model::transaction::{Edit, Effect, Effects, Put};
 use raft::{Body, Entry, Membership, Suffrage};
 use serde::Serialize;

@@ -98,7 +98,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use model::collections::types::FieldDeadlines;
-use model::operation::{CHANNELS_DB, ItemType, ItemView, Stamp};
+use model::item::{CHANNELS_DB, ItemType, ItemView, Stamp};
 use model::transaction::{Edit, Effect, Effects, Hunk, Hunks, Put};
 use raft::{Body, Entry, Index};
 use state::command::{Action, Command, Fragment, Part, Payload};

@@ -7,10 +7,8 @@ use std::io::{self, Write};
 
 use model::collections::types::Element;
 use model::commands::double_text;
-use model::operation::{
-    CHANNELS_DB, Db, Description, ItemType, Operation, SCRIPTS_DB, Stamp, any_packed_keys,
-    packed_keys,
-};
+use model::item::{CHANNELS_DB, Db, ItemType, SCRIPTS_DB, Stamp};
+use model::operation::{Description, Operation, any_packed_keys, packed_keys};
 use model::transaction::{Edit, Effect, Effects};
 use raft::{Body, Entry, Index, Suffrage};
 use state::command::{Action, Command, Payload, decode_settings_change};

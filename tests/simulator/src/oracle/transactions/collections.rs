@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use model::operation::ItemType;
+use model::item::ItemType;
 
 use crate::oracle::stored::Element;
 use crate::transactions::{FIELD, Span, Value, Verb, word};

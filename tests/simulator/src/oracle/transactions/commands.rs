@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use model::operation::{CACHED_SCRIPT, Db, ItemType, Marks};
+use model::item::{CACHED_SCRIPT, Db, ItemType, Marks};
 use model::transaction::{ReplyEncoding, ReplyShape};
 use raft::Index;
 

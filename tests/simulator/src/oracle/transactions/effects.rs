@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use model::operation::{CHANNELS_DB, Db, EventKind, ItemType, SCRIPTS_DB};
+use model::item::{CHANNELS_DB, Db, EventKind, ItemType, SCRIPTS_DB};
 use model::transaction::{Base, Edit, Effect, Effects, Put, ReplyShape, Spliced, Swap};
 use raft::Index;
 use state::command::HOUSEKEEPING_REPLY;

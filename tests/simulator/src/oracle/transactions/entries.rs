@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::collections::MAX_LEAF_BYTES;
-use model::operation::ItemType;
+use model::item::ItemType;
 use model::transaction::{Edit, Effects};
 use raft::{Index, Term};
 use state::command::{Action, Command};

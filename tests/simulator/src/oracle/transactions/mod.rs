@@ -23,7 +23,7 @@ mod watches;
 
 use std::collections::BTreeMap;
 
-use model::operation::SCRIPTS_DB;
+use model::item::SCRIPTS_DB;
 
 use super::Violation;
 use super::describe::describe;

@@ -1,7 +1,7 @@
 //! Tests the oracle on transaction histories that are known to be valid or invalid.
 
 use bytes::BytesMut;
-use model::operation::{ItemType, Stamp};
+use model::item::{ItemType, Stamp};
 use model::transaction::{Edit, Effect, Effects, Flushes, Put, Reply, ReplyShape};
 use model::version::NEWEST;
 use raft::Body;

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use model::operation::ItemType;
+use model::item::ItemType;
 use raft::Index;
 
 use crate::history::{History, Key, Op};

@@ -17,7 +17,7 @@
 
 mod changes;
 
-use model::operation::{Event, EventId, Events};
+use model::item::{Event, EventId, Events};
 use model::request::poll::{EventsPoll, EventsReply};
 use model::request::watch::{ListItems, Page};
 use raft::Index;

@@ -12,7 +12,8 @@ mod transactions;
 
 use std::collections::BTreeMap;
 
-use model::operation::{Delta, EventKind, Operation, any_packed_keys};
+use model::item::EventKind;
+use model::operation::{Delta, Operation, any_packed_keys};
 use raft::{Body, Index};
 use state::command::{self, Command, Payload};
 use state::keystore::sessions::Limits;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::collections::types::FieldDeadlines;
-use model::operation::{EventId, ItemType, ItemView};
+use model::item::{EventId, ItemType, ItemView};
 use model::shards::{Epoch, ImportStage, Layout, Slots, Stage, slot_of};
 use model::transaction::{Condition, Predicate, ServerInfo};
 use state::keystore::{Keystore, View};

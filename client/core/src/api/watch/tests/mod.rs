@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use fake_server::watch::{NOW, Script, answer, event, page, part, polled, set, too_old};
 use fake_server::{Act, Fake, packed};
-use model::operation::{Event as Raw, EventKind as Kind};
+use model::item::{Event as Raw, EventKind as Kind};
 use model::request::poll::{EventsReply, PollReply};
 
 use super::*;

@@ -18,7 +18,7 @@ use client_core::api::transaction::{Op, Reply, Transaction, TransactionError};
 use client_core::error::Error;
 use futures_util::future::{join_all, select_all};
 use model::commands::{HELD_BY_OTHER, HOLD_LEASE, RELEASE_EXPIRIES};
-use model::operation::ItemType;
+use model::item::ItemType;
 use tokio::time::{Instant, sleep};
 
 use super::deployment::Deployment;

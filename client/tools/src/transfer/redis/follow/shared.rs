@@ -7,7 +7,7 @@ use base::os::sync::locked;
 use client_core::api::cluster::Cluster;
 use client_core::connection::access::Access;
 use futures_util::future::{join_all, try_join_all};
-use model::operation::FIRST_HIGH_DB;
+use model::item::FIRST_HIGH_DB;
 use tokio::sync::{RwLock, mpsc, watch};
 
 use super::deployment::Deployment;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
 
 use bytes::Bytes;
+use model::item::EventId;
 use model::limits::{MAX_ITEM_BYTES, MAX_UNREAD_MESSAGE_BYTES};
-use model::operation::EventId;
 use protocol::Topic;
 
 use super::FeedId;

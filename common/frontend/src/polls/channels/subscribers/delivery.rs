@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use model::commands::draft::subject;
 use model::commands::glob;
 use model::limits::MAX_ITEM_BYTES;
-use model::operation::{Audience, Message, Messages};
+use model::message::{Audience, Message, Messages};
 use protocol::resp::encode::put_message_head;
 
 use super::{FeedId, Subscribers};

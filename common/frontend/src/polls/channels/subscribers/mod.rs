@@ -30,8 +30,9 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use model::collections::packing::take_bytes;
+use model::item::EventId;
 use model::limits::MAX_PORT_SUBSCRIBED_BYTES;
-use model::operation::{EventId, Omission, TopicKind};
+use model::message::{Omission, TopicKind};
 use model::shards::ShardId;
 use protocol::{Change, Topic};
 

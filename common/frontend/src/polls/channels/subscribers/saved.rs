@@ -6,7 +6,8 @@
 //! after its own position.
 
 use bytes::Bytes;
-use model::operation::{EventId, TopicKind};
+use model::item::EventId;
+use model::message::TopicKind;
 use protocol::Topic;
 use serde::{Deserialize, Serialize};
 

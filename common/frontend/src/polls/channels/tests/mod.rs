@@ -1,8 +1,9 @@
 //! Tests of the hub, in which the test plays the leader.
 
 use bytes::BytesMut;
+use model::item::EventId;
 use model::limits::MAX_UNREAD_MESSAGE_BYTES;
-use model::operation::{Audience, EventId, Message, Omission, TopicKind};
+use model::message::{Audience, Message, Omission, TopicKind};
 use model::request::poll::{MessagesPoll, MessagesReply, Poll, PollReply};
 use model::response::Refusal;
 use model::transaction::Reply;

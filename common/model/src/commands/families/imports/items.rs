@@ -14,7 +14,7 @@ use collections::Splices;
 
 use crate::commands::draft::{Base, Draft, Edit, Effect, Hunks, Put, Reply, Spliced};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::operation::{CACHED_SCRIPT, CHANNELS_DB, Db, ItemType, SCRIPTS_DB};
+use crate::item::{CACHED_SCRIPT, CHANNELS_DB, Db, ItemType, SCRIPTS_DB};
 use crate::shards::records::{Content, Head, Piece, Record};
 use crate::shards::{Slots, slot_of};
 

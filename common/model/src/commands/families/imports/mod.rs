@@ -34,7 +34,7 @@ use super::functions::LIBRARIES;
 use super::unacked;
 use crate::commands::draft::{CommandResult, Draft, Item, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::operation::{CHANNELS_DB, ItemType};
+use crate::item::{CHANNELS_DB, ItemType};
 use crate::settings::SHARD_LAYOUT;
 use crate::shards::messages::{Answer, Body, Message};
 use crate::shards::{Grant, Import, ImportStage, Layout, Slots, Stage};

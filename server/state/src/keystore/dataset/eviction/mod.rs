@@ -24,7 +24,8 @@ mod sample;
 
 use std::collections::BTreeMap;
 
-use model::operation::{CHANNELS_DB, EventKind, SCRIPTS_DB, any_packed_keys, pack_any_key};
+use model::item::{CHANNELS_DB, EventKind, SCRIPTS_DB};
+use model::operation::{any_packed_keys, pack_any_key};
 use model::response::Prefetcher;
 use model::settings::{Class, EvictionOrder, EvictionPolicy};
 

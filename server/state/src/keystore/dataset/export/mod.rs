@@ -21,8 +21,8 @@ mod trees;
 use std::collections::{BTreeMap, BTreeSet};
 
 use collections::Tree;
+use model::item::{Db, SCRIPTS_DB};
 use model::limits::ITEM_OVERHEAD_BYTES;
-use model::operation::{Db, SCRIPTS_DB};
 use model::shards::records::{Content, Head, Record};
 use model::shards::{Slots, slot_of};
 

@@ -17,7 +17,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::operation::{EventId, EventKind};
+use model::item::{EventId, EventKind};
 use model::request::poll::EventsPoll;
 
 use super::History;

@@ -23,10 +23,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::limits::{DEFAULT_HISTORY_BYTES, DEFAULT_MAX_VALUE_BYTES, MAX_PAGE_BYTES};
-use model::operation::{
+use model::item::{
     Db, Event, EventId, EventKind, Events, ItemType, ItemView, REVISION_OFFSET, Stamp,
 };
+use model::limits::{DEFAULT_HISTORY_BYTES, DEFAULT_MAX_VALUE_BYTES, MAX_PAGE_BYTES};
 use model::request::poll::{EventsPoll, TooOld};
 use model::settings::{ClusterSettings, MAX_ITEM_SIZE};
 use model::transaction::HistorySummary;

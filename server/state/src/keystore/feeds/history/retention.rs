@@ -15,7 +15,7 @@
 //! watches. A watcher may still hold a position in such an *inherited* history. It therefore keeps
 //! its values until newer events have displaced all events from before the upgrade.
 
-use model::operation::EventId;
+use model::item::EventId;
 use model::settings::{ClusterSettings, HISTORY_SIZE, TRACKED, WATCHED};
 use model::version::KEY_HISTORY;
 

@@ -16,7 +16,7 @@ use collections::{
     Collection, DetachedNodes, Entries, Entry, MAX_LEAF_BYTES, Splice, Splices, Tree,
 };
 use model::commands::draft::common_ends;
-use model::operation::{Event, ItemType, ItemView};
+use model::item::{Event, ItemType, ItemView};
 
 use super::History;
 use crate::keystore::items::{ItemRef, Table, hash};

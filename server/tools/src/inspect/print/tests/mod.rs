@@ -3,9 +3,10 @@
 mod collections;
 
 use bytes::Bytes;
+use model::item::{Db, SCRIPTS_DB};
 use model::operation::{
-    Arithmetic, Db, Delete, DeletePrefix, Delta, Fetch, Flush, OpenSession, Operation, Plain,
-    Refresh, SCRIPTS_DB, Store, StoreVerb, Terms, Touch, pack_key,
+    Arithmetic, Delete, DeletePrefix, Delta, Fetch, Flush, OpenSession, Operation, Plain, Refresh,
+    Store, StoreVerb, Terms, Touch, pack_key,
 };
 use model::transaction::{Edit, Effect, OwnedFlushes, Put, Swap};
 use raft::{Body, Entry, Membership, NodeId};

@@ -12,7 +12,7 @@
 
 use std::fmt;
 
-use super::item::ItemType;
+use super::view::ItemType;
 
 /// The name of the cluster setting that holds the difference between revisions and log indexes. It
 /// is not set by operators, but when a cluster is restored or recovered.

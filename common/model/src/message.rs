@@ -12,7 +12,7 @@
 use bytes::BufMut;
 use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
 
-use super::event::EventId;
+use crate::item::EventId;
 
 /// The recipients of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
