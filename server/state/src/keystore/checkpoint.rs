@@ -3,9 +3,8 @@
 //! The hash table of items is divided into *partitions*. A [`FrozenKeystore`] snapshot shares the
 //! partitions with the live keystore instead of copying their items, and a [`Restorer`] rebuilds
 //! them. A checkpoint stores the items in smaller units, called *groups* (see
-//! `items/placement.rs`). A group consists of *shards*, which are small hash tables and are
-//! unrelated to the shards of a deployment. The *sums* are running totals of the items' count,
-//! memory and content hashes.
+//! `items/placement.rs`). A group consists of *subtables*, which are small hash tables. The *sums*
+//! are running totals of the items' count, memory and content hashes.
 //!
 //! A prefix delete does not remove its items immediately. It leaves a *tombstone* that hides them
 //! until the *sweep*, a background pass over the table, removes them. A snapshot may therefore hold
@@ -26,9 +25,9 @@ use crate::keystore::indexes::removals::Removals;
 use crate::keystore::indexes::{Indexes, Replaced};
 use crate::keystore::items::{
     Databases, Due, HiddenItems, Item, ItemLiveness, ItemRef, KeyHasher, Keyspace, NewItem,
-    PARTITIONS, Partition, Position, RestoredPiece, SHARDS, SHARDS_PER_GROUP, SHARDS_PER_PARTITION,
-    Sum, Sums, Table, Tombstones, UsageCell, group_of, hash_in_db, partition_of,
-    partition_shard_of,
+    PARTITIONS, Partition, Position, RestoredPiece, SUBTABLES, SUBTABLES_PER_GROUP,
+    SUBTABLES_PER_PARTITION, Sum, Sums, Table, Tombstones, UsageCell, group_of, hash_in_db,
+    partition_of, partition_subtable_of,
 };
 use crate::keystore::sessions::Sessions;
 
@@ -179,10 +178,11 @@ impl FrozenKeystore {
         self.without_history()
     }
 
-    /// Iterates over the [listed](FrozenKeystore::is_listed) items in shard `at` of the table.
-    pub(crate) fn shard(&self, at: usize) -> impl Iterator<Item = ItemRef<'_>> {
-        let partition = self.partition(at / SHARDS_PER_PARTITION);
-        let items = partition.into_iter().flat_map(move |it| it.shard(at % SHARDS_PER_PARTITION));
+    /// Iterates over the [listed](FrozenKeystore::is_listed) items in subtable `at` of the table.
+    pub(crate) fn subtable(&self, at: usize) -> impl Iterator<Item = ItemRef<'_>> {
+        let partition = self.partition(at / SUBTABLES_PER_PARTITION);
+        let items =
+            partition.into_iter().flat_map(move |it| it.subtable(at % SUBTABLES_PER_PARTITION));
         items.filter(|item| self.is_listed(*item))
     }
 
@@ -194,17 +194,17 @@ impl FrozenKeystore {
         self.partitions.into_iter().flat_map(move |(number, partition)| {
             let alive = alive.clone();
             let tombstones = Arc::clone(&tombstones);
-            let shards = partition.filled_shards();
-            let mut firsts = Vec::from_iter(shards.map(|it| it - it % SHARDS_PER_GROUP));
+            let subtables = partition.filled_subtables();
+            let mut firsts = Vec::from_iter(subtables.map(|it| it - it % SUBTABLES_PER_GROUP));
             firsts.dedup();
             firsts.into_iter().map(move |first| {
                 let group = LiveGroup {
                     partition: partition.clone(),
-                    shards: first..first + SHARDS_PER_GROUP,
+                    subtables: first..first + SUBTABLES_PER_GROUP,
                     alive: alive.clone(),
                     tombstones: Arc::clone(&tombstones),
                 };
-                ((number * SHARDS_PER_PARTITION + first) / SHARDS_PER_GROUP, group)
+                ((number * SUBTABLES_PER_PARTITION + first) / SUBTABLES_PER_GROUP, group)
             })
         })
     }
@@ -256,15 +256,15 @@ impl std::fmt::Debug for FrozenKeystore {
 /// The live items of one group of the table.
 pub struct LiveGroup {
     partition: Partition,
-    /// The group's shards within the partition.
-    shards: Range<usize>,
+    /// The group's subtables within the partition.
+    subtables: Range<usize>,
     alive: ItemLiveness,
     tombstones: Arc<Tombstones>,
 }
 
 impl LiveGroup {
     pub fn items(&self) -> impl Iterator<Item = ItemRef<'_>> {
-        let items = self.shards.clone().flat_map(|shard| self.partition.shard(shard));
+        let items = self.subtables.clone().flat_map(|subtable| self.partition.subtable(subtable));
         items.filter(|item| self.alive.is_retained(*item, &self.tombstones))
     }
 }
@@ -351,12 +351,15 @@ impl Restorer {
         }
         let empty = || RestoredPiece {
             partition: Partition::default(),
-            databases: vec![0; SHARDS_PER_PARTITION],
+            databases: vec![0; SUBTABLES_PER_PARTITION],
         };
         let RestoredPiece { partition: piece, databases } =
             self.pieces[partition_of(hash)].get_or_insert_with(empty);
-        piece.allocate_shard(partition_shard_of(hash), self.expected_items as usize / SHARDS);
-        databases[partition_shard_of(hash)] |= item.database().bit();
+        piece.allocate_subtable(
+            partition_subtable_of(hash),
+            self.expected_items as usize / SUBTABLES,
+        );
+        databases[partition_subtable_of(hash)] |= item.database().bit();
         if piece.get(hash, item.key()).is_some() {
             return Err("the same key twice");
         }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use model::settings::ClusterSettings;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::keystore::items::{ItemRef, Keyspace, Position, SHARDS, Sum, Tombstones, hash};
+use crate::keystore::items::{ItemRef, Keyspace, Position, SUBTABLES, Sum, Tombstones, hash};
 use crate::keystore::sessions::Sessions;
 
 /// A digest that may still be waiting for the sweep.
@@ -23,12 +23,12 @@ pub(crate) struct Digest {
     /// The sum of the digests of the sessions, the settings and the swaps.
     metadata_digest: u64,
     tombstones: Arc<Tombstones>,
-    /// The count of swept shards at which the digest is complete.
+    /// The count of swept subtables at which the digest is complete.
     complete_at_swept: usize,
 }
 
 impl Digest {
-    /// Starts a digest of the current state. `swept` is the number of shards swept so far.
+    /// Starts a digest of the current state. `swept` is the number of subtables swept so far.
     pub(crate) fn new(
         keyspace: &Keyspace,
         sessions: &Sessions,
@@ -40,7 +40,7 @@ impl Digest {
         let sessions = sessions.digest(keyspace.position.semantics());
         let metadata_digest = sessions.wrapping_add(settings).wrapping_add(swaps);
         let tombstones = Arc::clone(&keyspace.tombstones);
-        let complete_at_swept = if tombstones.is_empty() { swept } else { swept + SHARDS };
+        let complete_at_swept = if tombstones.is_empty() { swept } else { swept + SUBTABLES };
         Digest {
             position: keyspace.position.clone(),
             metadata_digest,
@@ -57,7 +57,7 @@ impl Digest {
         }
     }
 
-    /// Returns whether the digest is still incomplete after `swept` shards have been swept.
+    /// Returns whether the digest is still incomplete after `swept` subtables have been swept.
     pub(crate) fn is_pending(&self, swept: usize) -> bool {
         swept < self.complete_at_swept
     }

@@ -28,7 +28,7 @@ use model::response::MissReason;
 use super::Dataset;
 use super::rules::WriteTarget;
 use crate::keystore::feeds::expiries::ExpirySource;
-use crate::keystore::items::{BYTES_PER_SLOT, Due, HashedKey, Item, ItemRef, SHARDS, Sum};
+use crate::keystore::items::{BYTES_PER_SLOT, Due, HashedKey, Item, ItemRef, SUBTABLES, Sum};
 
 /// Storing a lock again takes about as long as examining this many slots.
 const SLOTS_PER_LOCK: usize = 8;
@@ -153,13 +153,13 @@ impl Dataset {
         self.feeds.history.record_removal(EventKind::DeletePrefix, 0, prefix);
         self.keep_locks(prefix);
         let index = self.keyspace.position.applied;
-        let swept = self.sweeper.swept_shards;
+        let swept = self.sweeper.swept_subtables;
         let database = self.keyspace.table.databases.id(0);
         Arc::make_mut(&mut self.keyspace.tombstones).add(database, prefix, index, swept);
-        // Sweep one shard for each prefix delete, so that the sweep keeps up with the new
-        // tombstones. A tombstone is removed after at most two passes over all shards, so there are
-        // never more than 65,536 tombstones.
-        let cost = self.sweep_shard();
+        // Sweep one subtable for each prefix delete, so that the sweep keeps up with the new
+        // tombstones. A tombstone is removed after at most two passes over all subtables, so there
+        // are never more than 65,536 tombstones.
+        let cost = self.sweep_subtable();
         self.budget.extend(cost);
     }
 
@@ -223,13 +223,12 @@ impl Dataset {
         self.store(None, hash, head, NewValue::Whole(&tree.totals().encode()));
     }
 
-    /// Frees the expired, flushed and prefix-deleted items in the next shard of the table. Returns
-    /// the cost in slots.
-    pub(crate) fn sweep_shard(&mut self) -> usize {
-        let swept = self
-            .keyspace
-            .table
-            .begin_sweep_step(self.sweeper.swept_shards, |item| !self.keyspace.is_retained(item));
+    /// Frees the expired, flushed and prefix-deleted items in the next subtable of the table.
+    /// Returns the cost in slots.
+    pub(crate) fn sweep_subtable(&mut self) -> usize {
+        let swept = self.keyspace.table.begin_sweep_step(self.sweeper.swept_subtables, |item| {
+            !self.keyspace.is_retained(item)
+        });
         let mut cost = swept.examined.max(1);
         for &hash in &swept.dead_hashes {
             let keyspace = &self.keyspace;
@@ -245,11 +244,12 @@ impl Dataset {
             self.remove_at(place);
         }
         self.keyspace.table.finish_sweep_step(&swept);
-        self.sweeper.swept_shards += swept.shards;
-        if self.sweeper.swept_shards.is_multiple_of(SHARDS) && !self.keyspace.tombstones.is_empty()
+        self.sweeper.swept_subtables += swept.subtables;
+        if self.sweeper.swept_subtables.is_multiple_of(SUBTABLES)
+            && !self.keyspace.tombstones.is_empty()
         {
             Arc::make_mut(&mut self.keyspace.tombstones)
-                .prune_swept(self.sweeper.swept_shards, SHARDS);
+                .prune_swept(self.sweeper.swept_subtables, SUBTABLES);
         }
         cost
     }

@@ -2,7 +2,8 @@
 //! change. Sessions are handled elsewhere.
 //!
 //! The *feeds* are the event history for watches and the message ring for subscribers. The *sweep*
-//! is a background pass over the table, one shard at a time, that frees expired and flushed items.
+//! is a background pass over the table, one subtable at a time, that frees expired and flushed
+//! items.
 
 pub(super) mod digest;
 pub(super) mod eviction;
@@ -175,9 +176,9 @@ pub(crate) struct Sweeper {
     pub(crate) dead_items: u64,
     /// The number of items that have reached their deadline.
     pub(crate) expired: u64,
-    /// The number of shards swept so far, across all rounds.
-    pub(crate) swept_shards: usize,
-    /// The sweep defragments items until `swept_shards` reaches this value.
+    /// The number of subtables swept so far, across all rounds.
+    pub(crate) swept_subtables: usize,
+    /// The sweep defragments items until `swept_subtables` reaches this value.
     pub(crate) defragments_until: usize,
     /// The number of items that defragmentation has moved, and the number that it could not move.
     pub(crate) moves: [u64; 2],

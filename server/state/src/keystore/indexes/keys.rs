@@ -20,7 +20,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use model::item::Db;
 use model::limits::MAX_LONG_KEY_BYTES;
 
-use crate::keystore::items::{Keyspace, SHARDS};
+use crate::keystore::items::{Keyspace, SUBTABLES};
 
 /// The number of keys at which a leaf is split. Sorting a leaf of this size takes a few
 /// microseconds.
@@ -57,8 +57,8 @@ pub(crate) struct KeyIndex {
 enum IndexState {
     #[default]
     Absent,
-    /// The index has the keys of the shards before `next_shard`, and receives all new keys.
-    Building { next_shard: usize },
+    /// The index has the keys of the subtables before `next_subtable`, and receives all new keys.
+    Building { next_subtable: usize },
     /// The index accepts new keys until it holds `max_keys`. Without a limit, short-lived keys
     /// would make it grow forever.
     Complete { max_keys: usize },
@@ -87,7 +87,7 @@ impl KeyIndex {
         };
         self.discard();
         self.leaves.insert(Box::default(), Leaf::default());
-        (self.prefix, self.state) = (prefix.into(), IndexState::Building { next_shard: 0 });
+        (self.prefix, self.state) = (prefix.into(), IndexState::Building { next_subtable: 0 });
     }
 
     /// Discards the index. Its memory is released by later calls to [`KeyIndex::free`].
@@ -106,19 +106,19 @@ impl KeyIndex {
         Some(SLOTS_PER_FREED_LEAF)
     }
 
-    /// Adds the keys of the next shard. Returns the cost in slots, or `None` if no index is being
-    /// built.
+    /// Adds the keys of the next subtable. Returns the cost in slots, or `None` if no index is
+    /// being built.
     pub(crate) fn build(&mut self, keyspace: &Keyspace) -> Option<usize> {
-        let IndexState::Building { next_shard } = self.state else { return None };
-        let (passed, found) = keyspace.table.next_items(next_shard);
+        let IndexState::Building { next_subtable } = self.state else { return None };
+        let (passed, found) = keyspace.table.next_items(next_subtable);
         let cost =
             found.map(|item| 1 + self.add(keyspace.table.db_of(item), item.key())).sum::<usize>();
         // Let the index grow by at least as many keys as the keystore has before it must be
         // rebuilt. The cost of a rebuild is then amortized to a few slots per added key.
         let max_keys = self.keys + MIN_GROWTH.max(keyspace.len() as usize);
-        self.state = match next_shard + passed {
-            SHARDS => IndexState::Complete { max_keys },
-            next_shard => IndexState::Building { next_shard },
+        self.state = match next_subtable + passed {
+            SUBTABLES => IndexState::Complete { max_keys },
+            next_subtable => IndexState::Building { next_subtable },
         };
         Some(cost.max(1))
     }

@@ -22,7 +22,7 @@ use model::item::{Db, ItemType};
 use model::transaction::{Backlog, QueueMeasurement};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::keystore::items::{ItemRef, Keyspace, SHARDS};
+use crate::keystore::items::{ItemRef, Keyspace, SUBTABLES};
 
 const TYPES: [ItemType; 3] = [ItemType::List, ItemType::Stream, ItemType::SortedSet];
 
@@ -48,10 +48,10 @@ pub(crate) struct LongestQueues {
     pattern: String,
     /// The buckets of all tables. Empty until the first queue is stored.
     buckets: Vec<Vec<Candidate>>,
-    /// The number of shards that the walk must still visit before it has offered every displaced
+    /// The number of subtables that the walk must still visit before it has offered every displaced
     /// queue again.
-    shards_to_walk: usize,
-    next_shard: usize,
+    subtables_to_walk: usize,
+    next_subtable: usize,
     /// The number of buckets that the current round has yet to measure. `found` holds its results
     /// so far.
     buckets_to_measure: usize,
@@ -113,7 +113,7 @@ impl LongestQueues {
     /// Merges in the candidates from a disjoint set of items. `survey` must not have been called on
     /// either side.
     pub(crate) fn merge(&mut self, other: LongestQueues) {
-        self.shards_to_walk = self.shards_to_walk.max(other.shards_to_walk);
+        self.subtables_to_walk = self.subtables_to_walk.max(other.subtables_to_walk);
         for (place, bucket) in other.buckets.into_iter().enumerate() {
             bucket.into_iter().for_each(|it| self.offer(place, it));
         }
@@ -154,7 +154,7 @@ impl LongestQueues {
             if let Some(lightest) = lightest.filter(|it| it.weight < new.weight) {
                 *lightest = new;
             }
-            self.shards_to_walk = SHARDS;
+            self.subtables_to_walk = SUBTABLES;
         }
     }
 
@@ -197,10 +197,10 @@ impl LongestQueues {
     /// Continues the walk over the table for one step, offering each visible queue as a candidate.
     fn walk_for_candidates(&mut self, keyspace: &Keyspace) {
         let mut work = 0;
-        while self.shards_to_walk > 0 && work < WORK_PER_STEP {
-            let (passed, items) = keyspace.table.next_items(self.next_shard);
-            self.next_shard = (self.next_shard + passed) % SHARDS;
-            self.shards_to_walk = self.shards_to_walk.saturating_sub(passed);
+        while self.subtables_to_walk > 0 && work < WORK_PER_STEP {
+            let (passed, items) = keyspace.table.next_items(self.next_subtable);
+            self.next_subtable = (self.next_subtable + passed) % SUBTABLES;
+            self.subtables_to_walk = self.subtables_to_walk.saturating_sub(passed);
             work += 1;
             for item in items {
                 work += 1;

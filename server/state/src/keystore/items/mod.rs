@@ -13,9 +13,9 @@ mod keyspace;
 mod partition;
 mod placement;
 mod position;
-mod shard_set;
-mod shards;
 mod slabs;
+mod subtable_set;
+mod subtables;
 mod sums;
 mod table;
 mod usage;
@@ -33,8 +33,8 @@ pub(super) use keyspace::Keyspace;
 pub(super) use partition::Partition;
 pub use placement::GROUPS;
 pub(super) use placement::{
-    PARTITIONS, SHARDS, SHARDS_PER_GROUP, SHARDS_PER_PARTITION, group_of, hash_in_db, partition_of,
-    partition_shard_of, table_shard_of,
+    PARTITIONS, SUBTABLES, SUBTABLES_PER_GROUP, SUBTABLES_PER_PARTITION, group_of, hash_in_db,
+    partition_of, partition_subtable_of, subtable_of,
 };
 pub(super) use position::{HiddenItems, Tombstones};
 pub use position::{ItemLiveness, Position};

@@ -1,5 +1,6 @@
 //! One *partition* of the table. It consists of [slabs](super::slabs) that hold the items, and
-//! 1,024 [shards](super::shards), which are small hash tables that map keys to slots in the slabs.
+//! 1,024 [subtables](super::subtables), which are small hash tables that map keys to slots in the
+//! slabs.
 //!
 //! The number of partitions is a compromise. Each partition has a partly filled page for every size
 //! class in use, so more partitions waste more memory on values of mixed sizes. Fewer partitions
@@ -16,8 +17,8 @@
 //!                       base: a=1 c=3 b=7 <---- table      merged
 //! ```
 //!
-//! A checkpoint therefore costs only the memory of the overwritten items and a copy of each shard
-//! that changes.
+//! A checkpoint therefore costs only the memory of the overwritten items and a copy of each
+//! subtable that changes.
 
 use std::hint::black_box;
 
@@ -28,9 +29,9 @@ use super::budget::{BYTES_PER_SLOT, Garbage};
 use super::hash::KeyHasher;
 use super::item::{Item, NewItem};
 use super::item_ref::ItemRef;
-use super::placement::{SHARDS_PER_PARTITION, hash_in_db, partition_shard_of};
-use super::shards::Shards;
+use super::placement::{SUBTABLES_PER_PARTITION, hash_in_db, partition_subtable_of};
 use super::slabs::{Handle, Slabs};
+use super::subtables::Subtables;
 
 /// One partition of the table. A clone shares all memory with the original and does not see later
 /// writes.
@@ -39,25 +40,25 @@ pub(crate) struct Partition(Arc<Parts>);
 
 #[derive(Clone, Default)]
 struct Parts {
-    shards: Shards,
+    subtables: Subtables,
     base: Arc<Slabs>,
-    /// The base slots that no shard points to, and that wait to be freed. The list is complete but
-    /// may have stale entries: removals move items between slots, so a listed slot may be in use
-    /// again or no longer exist.
+    /// The base slots that no subtable points to, and that wait to be freed. The list is complete
+    /// but may have stale entries: removals move items between slots, so a listed slot may be in
+    /// use again or no longer exist.
     dead: Vec<Handle>,
     fresh: Slabs,
 }
 
 impl Partition {
-    /// Allocates `shard` with capacity for `items` items, unless it is allocated already.
+    /// Allocates `subtable` with capacity for `items` items, unless it is allocated already.
     #[inline]
-    pub(crate) fn allocate_shard(&mut self, shard: usize, items: usize) {
+    pub(crate) fn allocate_subtable(&mut self, subtable: usize, items: usize) {
         let allocate = || Arc::new(HashTable::with_capacity(items));
-        self.parts_mut().shards.entry(shard).get_or_insert_with(allocate);
+        self.parts_mut().subtables.entry(subtable).get_or_insert_with(allocate);
     }
 
     /// Combines the pieces of one partition that several threads have restored. The pieces must use
-    /// disjoint shards, and must never have been frozen.
+    /// disjoint subtables, and must never have been frozen.
     pub(crate) fn join(mut pieces: Vec<Partition>) -> Partition {
         if pieces.len() < 2 {
             return pieces.pop().unwrap_or_default();
@@ -69,37 +70,38 @@ impl Partition {
         let (base, relocations) = Slabs::join(pieces.iter_mut().map(take_base).collect());
         let mut joined = Parts { base: Arc::new(base), ..Parts::default() };
         for (piece, relocation) in pieces.iter_mut().zip(relocations) {
-            let shards = &mut piece.parts_mut().shards;
-            for number in Vec::from_iter(shards.filled()) {
-                shards.get_mut(number).iter_mut().for_each(|it| *it = relocation.apply(*it));
-                let target = joined.shards.entry(number);
-                assert!(target.is_none(), "two pieces use the same shard");
-                *target = shards.entry(number).take();
+            let subtables = &mut piece.parts_mut().subtables;
+            for number in Vec::from_iter(subtables.filled()) {
+                subtables.get_mut(number).iter_mut().for_each(|it| *it = relocation.apply(*it));
+                let target = joined.subtables.entry(number);
+                assert!(target.is_none(), "two pieces use the same subtable");
+                *target = subtables.entry(number).take();
             }
         }
         Partition(Arc::new(joined))
     }
 
     pub(crate) fn items(&self) -> impl Iterator<Item = ItemRef<'_>> {
-        self.filled_shards().flat_map(|shard| self.shard(shard))
+        self.filled_subtables().flat_map(|subtable| self.subtable(subtable))
     }
 
-    /// Iterates over the numbers of the shards that have items, in ascending order.
-    pub(crate) fn filled_shards(&self) -> impl Iterator<Item = usize> {
-        self.0.shards.filled()
+    /// Iterates over the numbers of the subtables that have items, in ascending order.
+    pub(crate) fn filled_subtables(&self) -> impl Iterator<Item = usize> {
+        self.0.subtables.filled()
     }
 
-    /// Iterates over the items of a shard. They are first prefetched together, so that the caller
-    /// does not incur one cache miss after another.
-    pub(crate) fn shard(&self, shard: usize) -> impl Iterator<Item = ItemRef<'_>> {
-        let handles = || self.0.shards.get(shard).into_iter().flat_map(|it| it.iter().copied());
+    /// Iterates over the items of a subtable. They are first prefetched together, so that the
+    /// caller does not incur one cache miss after another.
+    pub(crate) fn subtable(&self, subtable: usize) -> impl Iterator<Item = ItemRef<'_>> {
+        let handles =
+            || self.0.subtables.get(subtable).into_iter().flat_map(|it| it.iter().copied());
         black_box(handles().fold(0, |all, handle| all ^ self.touch(handle)));
         handles().map(|handle| self.at(handle))
     }
 
     #[inline]
-    pub(super) fn shard_len(&self, shard: usize) -> usize {
-        self.0.shards.get(shard).map_or(0, HashTable::len)
+    pub(super) fn subtable_len(&self, subtable: usize) -> usize {
+        self.0.subtables.get(subtable).map_or(0, HashTable::len)
     }
 
     /// Returns the number of slots in the partition, including dead ones.
@@ -119,14 +121,14 @@ impl Partition {
         hash: u64,
         matches: impl Fn(ItemRef<'_>) -> bool,
     ) -> Option<(Handle, ItemRef<'_>)> {
-        let handles = self.0.shard(hash)?.iter_hash(hash);
+        let handles = self.0.subtable(hash)?.iter_hash(hash);
         handles.map(|handle| (*handle, self.at(*handle))).find(|(_, item)| matches(*item))
     }
 
     /// Returns the slot that probably holds the key with this hash, without comparing keys.
     #[inline]
     pub(super) fn probable_handle(&self, hash: u64) -> Option<Handle> {
-        self.0.shard(hash)?.find(hash, |_| true).copied()
+        self.0.subtable(hash)?.find(hash, |_| true).copied()
     }
 
     #[inline(always)]
@@ -134,10 +136,10 @@ impl Partition {
         self.0.slabs(handle).get(handle)
     }
 
-    /// Prefetches the headers of the base and of the shard for `hash` into the CPU cache.
+    /// Prefetches the headers of the base and of the subtable for `hash` into the CPU cache.
     #[inline]
     pub(super) fn touch_headers(&self, hash: u64) -> usize {
-        self.shard_len(partition_shard_of(hash)) ^ self.0.base.len()
+        self.subtable_len(partition_subtable_of(hash)) ^ self.0.base.len()
     }
 
     /// See [`Slabs::touch_slab`].
@@ -176,9 +178,9 @@ impl Partition {
     pub(crate) fn insert(&mut self, hash: u64, new: NewItem<'_>, hasher: KeyHasher) {
         let parts = self.parts_mut();
         let handle = parts.add(new);
-        let Parts { shards, base, fresh, .. } = parts;
+        let Parts { subtables, base, fresh, .. } = parts;
         let rehash = |it: &Handle| hash_at(*it, base, fresh, hasher);
-        shards.get_mut(partition_shard_of(hash)).insert_unique(hash, handle, rehash);
+        subtables.get_mut(partition_subtable_of(hash)).insert_unique(hash, handle, rehash);
     }
 
     /// Replaces an item with one that has the same key.
@@ -212,11 +214,14 @@ impl Partition {
         garbage: &mut Garbage,
     ) {
         let parts = self.parts_mut();
-        let Parts { shards, base, fresh, .. } = parts;
-        let shard = shards.get_mut(partition_shard_of(hash));
-        shard.find_entry(hash, |it| *it == old).expect("item should be in its shard").remove();
-        if shard.len() <= shard.capacity() / 5 {
-            shard.shrink_to(shard.len() * 3 / 2, |it| hash_at(*it, base, fresh, hasher));
+        let Parts { subtables, base, fresh, .. } = parts;
+        let subtable = subtables.get_mut(partition_subtable_of(hash));
+        subtable
+            .find_entry(hash, |it| *it == old)
+            .expect("item should be in its subtable")
+            .remove();
+        if subtable.len() <= subtable.capacity() / 5 {
+            subtable.shrink_to(subtable.len() * 3 / 2, |it| hash_at(*it, base, fresh, hasher));
         }
         parts.release(old, hasher, garbage);
     }
@@ -242,15 +247,15 @@ impl Partition {
         (0..max_slots).take_while(|_| parts.merge_one(hasher, garbage)).count()
     }
 
-    /// Reallocates a shard, its boxed items and its share of the pages, unless they are shared.
+    /// Reallocates a subtable, its boxed items and its share of the pages, unless they are shared.
     ///
     /// `moves` counts the items that were moved and those that could not be. Returns the cost in
     /// budget slots: one per item, plus one per `BYTES_PER_SLOT` bytes.
-    pub(super) fn defragment(&mut self, shard: usize, moves: &mut [u64; 2]) -> usize {
+    pub(super) fn defragment(&mut self, subtable: usize, moves: &mut [u64; 2]) -> usize {
         let Some(parts) = Arc::get_mut(&mut self.0) else { return 0 };
         let Some(base) = Arc::get_mut(&mut parts.base) else { return 0 };
-        let handles = parts.shards.get(shard).cloned().unwrap_or_default();
-        let mut work = 1 + base.move_pages(shard, SHARDS_PER_PARTITION) / BYTES_PER_SLOT;
+        let handles = parts.subtables.get(subtable).cloned().unwrap_or_default();
+        let mut work = 1 + base.move_pages(subtable, SUBTABLES_PER_PARTITION) / BYTES_PER_SLOT;
         for handle in handles.iter().filter(|handle| !handle.is_fresh()) {
             let is_unmovable = base.boxed_mut(*handle).is_some_and(|item| {
                 work += 1 + item.borrowed().encoded_bytes() / BYTES_PER_SLOT;
@@ -259,7 +264,7 @@ impl Partition {
             moves[usize::from(is_unmovable)] += 1;
         }
         if !handles.is_empty() {
-            *parts.shards.entry(shard) = Some(Arc::new(handles));
+            *parts.subtables.entry(subtable) = Some(Arc::new(handles));
         }
         work
     }
@@ -287,8 +292,8 @@ impl Partition {
 
 impl Parts {
     #[inline(always)]
-    fn shard(&self, hash: u64) -> Option<&HashTable<Handle>> {
-        self.shards.get(partition_shard_of(hash))
+    fn subtable(&self, hash: u64) -> Option<&HashTable<Handle>> {
+        self.subtables.get(partition_subtable_of(hash))
     }
 
     #[inline(always)]
@@ -315,15 +320,16 @@ impl Parts {
         }
     }
 
-    /// Points the shard's entry for `old` to the slot `new`. Returns `false` if there is no such
+    /// Points the subtable's entry for `old` to the slot `new`. Returns `false` if there is no such
     /// entry.
     #[inline]
     fn repoint(&mut self, hash: u64, old: Handle, new: Handle) -> bool {
-        let shard = self.shards.get_mut(partition_shard_of(hash));
-        shard.find_mut(hash, |it| *it == old).map(|it| *it = new).is_some()
+        let subtable = self.subtables.get_mut(partition_subtable_of(hash));
+        subtable.find_mut(hash, |it| *it == old).map(|it| *it = new).is_some()
     }
 
-    /// Frees a slot that no shard points to any more, or marks it as dead if its slabs are shared.
+    /// Frees a slot that no subtable points to any more, or marks it as dead if its slabs are
+    /// shared.
     fn release(&mut self, slot: Handle, hasher: KeyHasher, garbage: &mut Garbage) {
         let Some(last) = self.slabs_mut(slot).and_then(|slabs| slabs.last_in_same_slab(slot))
         else {
@@ -347,7 +353,9 @@ impl Parts {
         if let Some(slot) = self.dead.pop() {
             let is_referenced = || {
                 let hash = hash_at(slot, &self.base, &self.fresh, hasher);
-                self.shard(hash).and_then(|shard| shard.find(hash, |it| *it == slot)).is_some()
+                self.subtable(hash)
+                    .and_then(|subtable| subtable.find(hash, |it| *it == slot))
+                    .is_some()
             };
             if self.base.last_in_same_slab(slot).is_some() && !is_referenced() {
                 self.release(slot, hasher, garbage);
@@ -369,7 +377,7 @@ impl Parts {
     }
 }
 
-/// Returns the hash under which a shard stores the slot `handle`.
+/// Returns the hash under which a subtable stores the slot `handle`.
 #[inline]
 fn hash_at(handle: Handle, base: &Slabs, fresh: &Slabs, hasher: KeyHasher) -> u64 {
     let item = if handle.is_fresh() { fresh } else { base }.get(handle);

@@ -197,7 +197,7 @@ pub(crate) struct Tombstones(BTreeMap<DatabaseId, BTreeMap<Box<[u8]>, Tombstone>
 struct Tombstone {
     /// The index of the deleting entry. Items stored by earlier entries are deleted.
     index: u64,
-    /// The number of shards that had been swept when the tombstone was recorded.
+    /// The number of subtables that had been swept when the tombstone was recorded.
     swept: usize,
 }
 
@@ -217,10 +217,10 @@ impl Tombstones {
         self.0.entry(database).or_default().insert(prefix.into(), Tombstone { index, swept });
     }
 
-    /// Removes the tombstones for which the sweep has since covered all `shards` shards.
-    pub(crate) fn prune_swept(&mut self, swept: usize, shards: usize) {
+    /// Removes the tombstones for which the sweep has since covered all `subtables` subtables.
+    pub(crate) fn prune_swept(&mut self, swept: usize, subtables: usize) {
         self.0.retain(|_, prefixes| {
-            prefixes.retain(|_, tombstone| swept < tombstone.swept + shards);
+            prefixes.retain(|_, tombstone| swept < tombstone.swept + subtables);
             !prefixes.is_empty()
         });
     }

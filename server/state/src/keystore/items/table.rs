@@ -1,5 +1,5 @@
 //! The keystore's hash table, which consists of [partitions](super::partition). See
-//! [`placement`](super::placement) for how keys are assigned to them. In this file, a *shard* is
+//! [`placement`](super::placement) for how keys are assigned to them. In this file, a *subtable* is
 //! one of the small hash tables within a partition, and a *slot* is the memory that holds one item.
 //!
 //! Partitions are reference-counted and shared with *frozen* keystores (copy-on-write snapshots),
@@ -8,8 +8,8 @@
 //! share one allocation.
 //!
 //! The table also holds items that are no longer *live*, because they have expired or were flushed
-//! or deleted by prefix. The *sweep* visits the shards in the background and removes those items. A
-//! *scan* lists the keys of one database, as `SCAN` does.
+//! or deleted by prefix. The *sweep* visits the subtables in the background and removes those
+//! items. A *scan* lists the keys of one database, as `SCAN` does.
 
 use std::hint::black_box;
 
@@ -25,11 +25,11 @@ use super::item::{Item, NewItem};
 use super::item_ref::ItemRef;
 use super::partition::Partition;
 use super::placement::{
-    PARTITIONS, SHARDS, SHARDS_PER_PARTITION, hash_in_db, partition_of, partition_shard_of,
-    table_shard_of,
+    PARTITIONS, SUBTABLES, SUBTABLES_PER_PARTITION, hash_in_db, partition_of,
+    partition_subtable_of, subtable_of,
 };
-use super::shard_set::ShardSet;
 use super::slabs::Handle;
+use super::subtable_set::SubtableSet;
 use crate::command::{Action, Command};
 
 /// Each write also [merges](Partition::merge) up to this many slots of its partition. One write
@@ -55,12 +55,13 @@ pub(crate) struct ItemLocation {
 #[derive(Clone)]
 pub(crate) struct Table {
     partitions: Vec<Partition>,
-    /// The shards that may have items. A sweep skips the others.
-    occupied: ShardSet,
-    /// The shards that may have live items, for each database id. A scan skips the other shards.
-    scanned: PerDatabase<ShardSet>,
+    /// The subtables that may have items. A sweep skips the others.
+    occupied: SubtableSet,
+    /// The subtables that may have live items, for each database id. A scan skips the other
+    /// subtables.
+    scanned: PerDatabase<SubtableSet>,
     /// The partitions that were written while they were frozen, and may have slots to merge.
-    unmerged: ShardSet,
+    unmerged: SubtableSet,
     pub(crate) databases: Databases,
     hasher: KeyHasher,
     empty: Partition,
@@ -82,7 +83,10 @@ impl Table {
     /// others matters in tests, where most keystores occupy only a few partitions.
     pub(crate) fn occupied_partitions(&self) -> impl Iterator<Item = (usize, &Partition)> {
         let first_from = |partition| {
-            Some(self.occupied.first_from(partition * SHARDS_PER_PARTITION)? / SHARDS_PER_PARTITION)
+            Some(
+                self.occupied.first_from(partition * SUBTABLES_PER_PARTITION)?
+                    / SUBTABLES_PER_PARTITION,
+            )
         };
         let numbers =
             std::iter::successors(first_from(0), move |partition| first_from(partition + 1));
@@ -169,9 +173,9 @@ impl Table {
     /// Returns the item's own allocation, if it has one and no frozen keystore shares its slot.
     #[inline]
     pub(crate) fn boxed_mut(&mut self, place: ItemLocation) -> Option<&mut Item> {
-        // The caller may overwrite a flushed item with a live one. Scans skip the shards of a
-        // flushed database, so mark this shard again.
-        self.occupy(self.at(place).database(), table_shard_of(place.hash));
+        // The caller may overwrite a flushed item with a live one. Scans skip the subtables of a
+        // flushed database, so mark this subtable again.
+        self.occupy(self.at(place).database(), subtable_of(place.hash));
         self.partitions[partition_of(place.hash)].boxed_mut(place.handle)
     }
 
@@ -184,7 +188,7 @@ impl Table {
         new: NewItem<'_>,
         garbage: &mut Garbage,
     ) {
-        self.occupy(new.borrowed().database(), table_shard_of(hash));
+        self.occupy(new.borrowed().database(), subtable_of(hash));
         let partition = &mut self.partitions[partition_of(hash)];
         match old {
             Some(old) => partition.replace((hash, old.handle), new, self.hasher, garbage),
@@ -193,11 +197,11 @@ impl Table {
         self.after_write(partition_of(hash), garbage);
     }
 
-    /// Marks a shard as holding an item of `database`, so that sweeps and scans visit it.
+    /// Marks a subtable as holding an item of `database`, so that sweeps and scans visit it.
     #[inline(always)]
-    fn occupy(&mut self, database: DatabaseId, shard: usize) {
-        self.occupied.insert(shard);
-        self.scanned.entry(database).insert(shard);
+    fn occupy(&mut self, database: DatabaseId, subtable: usize) {
+        self.occupied.insert(subtable);
+        self.scanned.entry(database).insert(subtable);
     }
 
     pub(crate) fn remove(
@@ -208,8 +212,8 @@ impl Table {
         let database = self.at(place).database();
         let partition = &mut self.partitions[partition_of(hash)];
         partition.remove((hash, handle), self.hasher, garbage);
-        if partition.shard_len(partition_shard_of(hash)) == 0 {
-            self.scanned.entry(database).remove(table_shard_of(hash));
+        if partition.subtable_len(partition_subtable_of(hash)) == 0 {
+            self.scanned.entry(database).remove(subtable_of(hash));
         }
         self.after_write(partition_of(hash), garbage);
     }
@@ -244,29 +248,29 @@ impl Table {
 
     /// Makes scans skip all current items of a database that has been flushed.
     pub(crate) fn skip_in_scans(&mut self, database: DatabaseId) {
-        *self.scanned.entry(database) = ShardSet::default();
+        *self.scanned.entry(database) = SubtableSet::default();
     }
 
     /// Returns whether [`Table::next_items_of`] would yield an item with this key, live or not. A
     /// scan that adds the keys of unapplied writes uses this to avoid listing a key twice.
     pub(crate) fn is_scanned(&self, db: Db, key: &[u8]) -> bool {
         let hash = self.hash_in(db, key);
-        self.scanned.get(self.databases.id(db)).is_some_and(|it| it.contains(table_shard_of(hash)))
+        self.scanned.get(self.databases.id(db)).is_some_and(|it| it.contains(subtable_of(hash)))
             && self.get(hash, key).is_some()
     }
 
-    /// Finds the next shard that may have items, beginning at shard `at`. Returns the number of
-    /// shards passed, including the one found, and that shard's items. The caller adds that number
-    /// to `at` to continue. Stops at the end of the table.
+    /// Finds the next subtable that may have items, beginning at subtable `at`. Returns the number
+    /// of subtables passed, including the one found, and that subtable's items. The caller adds
+    /// that number to `at` to continue. Stops at the end of the table.
     pub(crate) fn next_items(&self, at: usize) -> (usize, impl Iterator<Item = ItemRef<'_>>) {
         let found = self.occupied.first_from(at);
-        (found.map_or(SHARDS, |found| found + 1) - at, self.items_in(found))
+        (found.map_or(SUBTABLES, |found| found + 1) - at, self.items_in(found))
     }
 
-    /// Like `next_items`, but finds the next shard that may have live items of `database`. The
-    /// result includes the shard's other items.
+    /// Like `next_items`, but finds the next subtable that may have live items of `database`. The
+    /// result includes the subtable's other items.
     ///
-    /// `at` is the same for a key in every database: it is the [position](table_shard_of) of the
+    /// `at` is the same for a key in every database: it is the [position](subtable_of) of the
     /// key's hash before [`hash_in_db`] mixes in the database. All databases thus list their keys
     /// in the same order, and a scan can continue after `SWAPDB`.
     pub(crate) fn next_items_of(
@@ -274,52 +278,53 @@ impl Table {
         database: DatabaseId,
         at: usize,
     ) -> (usize, impl Iterator<Item = ItemRef<'_>>) {
-        // XOR with `mask` converts between a position and the shard that it has in `database`.
-        let mask = table_shard_of(hash_in_db(0, database));
-        let found = self.scanned.get(database).and_then(|it| it.first_masked(at..SHARDS, mask));
-        let passed = found.map_or(SHARDS, |found| found + 1) - at;
+        // XOR with `mask` converts between a position and the subtable that it has in `database`.
+        let mask = subtable_of(hash_in_db(0, database));
+        let found = self.scanned.get(database).and_then(|it| it.first_masked(at..SUBTABLES, mask));
+        let passed = found.map_or(SUBTABLES, |found| found + 1) - at;
         (passed, self.items_in(found.map(|found| found ^ mask)))
     }
 
-    fn items_in(&self, shard: Option<usize>) -> impl Iterator<Item = ItemRef<'_>> {
-        let items = shard
-            .map(|at| self.partitions[at / SHARDS_PER_PARTITION].shard(at % SHARDS_PER_PARTITION));
+    fn items_in(&self, subtable: Option<usize>) -> impl Iterator<Item = ItemRef<'_>> {
+        let items = subtable.map(|at| {
+            self.partitions[at / SUBTABLES_PER_PARTITION].subtable(at % SUBTABLES_PER_PARTITION)
+        });
         items.into_iter().flatten()
     }
 
     /// Starts a step of the sweep by finding the items that satisfy `is_gone` in the next occupied
-    /// shard at or after `at`. Stops at the end of the table. The caller must remove those items
+    /// subtable at or after `at`. Stops at the end of the table. The caller must remove those items
     /// and then call [`Table::finish_sweep_step`].
     pub(crate) fn begin_sweep_step(
         &self,
         at: usize,
         is_gone: impl Fn(ItemRef<'_>) -> bool,
     ) -> SweepStep {
-        let at = at % SHARDS;
-        let (shards, items) = self.next_items(at);
+        let at = at % SUBTABLES;
+        let (subtables, items) = self.next_items(at);
         let mut examined = 0;
         let dead_hashes = items.inspect(|_| examined += 1).filter(|item| is_gone(*item));
         let dead_hashes = dead_hashes.map(|item| self.hash_of(item)).collect();
-        SweepStep { last: at + shards - 1, shards, examined, dead_hashes }
+        SweepStep { last: at + subtables - 1, subtables, examined, dead_hashes }
     }
 
     /// Finishes a step of the sweep by recording which databases still have items in the swept
-    /// shard.
+    /// subtable.
     pub(crate) fn finish_sweep_step(&mut self, SweepStep { last, dead_hashes, .. }: &SweepStep) {
-        let number = last / SHARDS_PER_PARTITION;
-        let shard = last % SHARDS_PER_PARTITION;
+        let number = last / SUBTABLES_PER_PARTITION;
+        let subtable = last % SUBTABLES_PER_PARTITION;
         let partition = &mut self.partitions[number];
-        // The removed items may have been the last ones of their databases in this shard, so
+        // The removed items may have been the last ones of their databases in this subtable, so
         // recompute which databases' scans must visit it.
         if !dead_hashes.is_empty() {
-            self.scanned.values_mut().for_each(|shards| shards.remove(*last));
+            self.scanned.values_mut().for_each(|subtables| subtables.remove(*last));
             partition
-                .shard(shard)
+                .subtable(subtable)
                 .for_each(|item| self.scanned.entry(item.database()).insert(*last));
         }
 
-        // Let later sweeps skip an empty shard, and release the memory of an empty partition.
-        if partition.shard_len(shard) == 0 {
+        // Let later sweeps skip an empty subtable, and release the memory of an empty partition.
+        if partition.subtable_len(subtable) == 0 {
             self.occupied.remove(*last);
             if partition.slots() == 0 && !partition.has_unmerged() {
                 *partition = self.empty.clone();
@@ -328,21 +333,25 @@ impl Table {
         }
     }
 
-    /// Reallocates the memory of shard `at` to reduce fragmentation. See [`Partition::defragment`]
-    /// for `moves` and the returned cost.
+    /// Reallocates the memory of subtable `at` to reduce fragmentation. See
+    /// [`Partition::defragment`] for `moves` and the returned cost.
     pub(crate) fn defragment(&mut self, at: usize, moves: &mut [u64; 2]) -> usize {
-        self.partitions[at / SHARDS_PER_PARTITION].defragment(at % SHARDS_PER_PARTITION, moves)
+        self.partitions[at / SUBTABLES_PER_PARTITION]
+            .defragment(at % SUBTABLES_PER_PARTITION, moves)
     }
 
     /// Installs a partition from the pieces that were read from a checkpoint.
     pub(crate) fn put_partition(&mut self, number: usize, pieces: Vec<RestoredPiece>) {
         for piece in &pieces {
-            for shard in piece.partition.filled_shards() {
-                let at = number * SHARDS_PER_PARTITION + shard;
-                let ids = piece.databases[shard];
+            for subtable in piece.partition.filled_subtables() {
+                let at = number * SUBTABLES_PER_PARTITION + subtable;
+                let ids = piece.databases[subtable];
                 // The highest bit stands for all ids from 63 on, so read those from the items.
                 if ids.leading_zeros() == 0 {
-                    piece.partition.shard(shard).for_each(|item| self.occupy(item.database(), at));
+                    piece
+                        .partition
+                        .subtable(subtable)
+                        .for_each(|item| self.occupy(item.database(), at));
                 } else {
                     let all = (0..).map(DatabaseId).take_while(|id| id.bit() <= ids);
                     all.filter(|id| ids & id.bit() != 0).for_each(|id| self.occupy(id, at));
@@ -357,16 +366,16 @@ impl Table {
 /// The part of a partition that one thread has read from a checkpoint.
 pub(crate) struct RestoredPiece {
     pub(crate) partition: Partition,
-    /// For each shard, the [bits](DatabaseId::bit) of the databases with items there.
+    /// For each subtable, the [bits](DatabaseId::bit) of the databases with items there.
     pub(crate) databases: Vec<u64>,
 }
 
 /// The result of a step of a sweep.
 pub(crate) struct SweepStep {
-    /// The last shard passed.
+    /// The last subtable passed.
     last: usize,
-    /// The number of shards passed.
-    pub(crate) shards: usize,
+    /// The number of subtables passed.
+    pub(crate) subtables: usize,
     /// The number of items examined.
     pub(crate) examined: usize,
     /// The hashes of the items to remove.
@@ -375,7 +384,7 @@ pub(crate) struct SweepStep {
 
 // Prefetching, which loads many items into the CPU cache at once.
 //
-// Accessing one item takes about six dependent memory reads: its partition, its shard, the slots
+// Accessing one item takes about six dependent memory reads: its partition, its subtable, the slots
 // and the item itself. Each step here reads one level for all items, so that the CPU waits for many
 // reads in parallel.
 

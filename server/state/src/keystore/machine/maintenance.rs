@@ -14,7 +14,7 @@ use super::Keystore;
 use crate::keystore::dataset::saved_usages::{self, SavedUsages};
 use crate::keystore::dataset::{KeystoreLimits, Reclaimed, Sweeper, Victims};
 use crate::keystore::feeds::HistoryPolicy;
-use crate::keystore::items::{Budget, SHARDS, Work, WorkShare};
+use crate::keystore::items::{Budget, SUBTABLES, Work, WorkShare};
 
 /// Moving an item takes about as long as examining this many slots.
 const SLOTS_PER_MOVE: usize = 2;
@@ -233,15 +233,15 @@ impl Keystore {
         })
     }
 
-    /// Sweeps the next shard, and also defragments the shards passed if a round of defragmentation
-    /// is in progress. Returns the cost in slots.
+    /// Sweeps the next subtable, and also defragments the subtables passed if a round of
+    /// defragmentation is in progress. Returns the cost in slots.
     fn sweep_and_defragment(&mut self) -> usize {
         let is_defragmenting = self.is_defragmenting();
-        let first = self.data.sweeper.swept_shards;
-        let cost = self.data.sweep_shard();
-        let passed = (first..self.data.sweeper.swept_shards).take_while(|_| is_defragmenting);
-        let defragment = |shard| {
-            self.data.keyspace.table.defragment(shard % SHARDS, &mut self.data.sweeper.moves)
+        let first = self.data.sweeper.swept_subtables;
+        let cost = self.data.sweep_subtable();
+        let passed = (first..self.data.sweeper.swept_subtables).take_while(|_| is_defragmenting);
+        let defragment = |subtable| {
+            self.data.keyspace.table.defragment(subtable % SUBTABLES, &mut self.data.sweeper.moves)
         };
         cost + SLOTS_PER_MOVE * passed.map(defragment).sum::<usize>()
     }
@@ -250,12 +250,12 @@ impl Keystore {
     /// allocations into one page after another, so pages that deletes have left mostly empty can be
     /// freed.
     pub fn defragment(&mut self) {
-        self.data.sweeper.defragments_until = self.data.sweeper.swept_shards + SHARDS;
+        self.data.sweeper.defragments_until = self.data.sweeper.swept_subtables + SUBTABLES;
     }
 
     /// Returns whether a round of defragmentation is in progress.
     pub fn is_defragmenting(&self) -> bool {
-        self.data.sweeper.swept_shards < self.data.sweeper.defragments_until
+        self.data.sweeper.swept_subtables < self.data.sweeper.defragments_until
     }
 
     /// Returns the number of items that defragmentation has moved, and the number that it could not
@@ -273,7 +273,7 @@ impl Keystore {
     /// it only where latency does not matter.
     pub fn settle(&mut self) {
         while !self.is_settled() {
-            self.data.sweep_shard();
+            self.data.sweep_subtable();
         }
     }
 
@@ -292,8 +292,9 @@ impl Keystore {
     /// Returns whether the sums or a digest are waiting for the sweep. If not, the sweep is not
     /// urgent.
     pub fn is_sweep_urgent(&self) -> bool {
-        let Sweeper { digest, swept_shards, .. } = &self.data.sweeper;
-        !self.is_settled() || digest.as_ref().is_some_and(|digest| digest.is_pending(*swept_shards))
+        let Sweeper { digest, swept_subtables, .. } = &self.data.sweeper;
+        !self.is_settled()
+            || digest.as_ref().is_some_and(|digest| digest.is_pending(*swept_subtables))
     }
 
     /// Returns whether the keystore's totals (item count, memory and content hash) cover exactly

@@ -194,7 +194,7 @@ impl Keystore {
 
     /// Returns the index and value of the requested digest, once it is complete.
     pub fn take_digest(&mut self) -> Option<(u64, u64)> {
-        let swept = self.data.sweeper.swept_shards;
+        let swept = self.data.sweeper.swept_subtables;
         let digest = self.data.sweeper.digest.take_if(|digest| !digest.is_pending(swept))?;
         Some((digest.position.applied, digest.value()))
     }
@@ -204,7 +204,7 @@ impl Keystore {
             &self.data.keyspace,
             &self.sessions,
             self.settings(),
-            self.data.sweeper.swept_shards,
+            self.data.sweeper.swept_subtables,
         )
     }
 

@@ -5,7 +5,7 @@
 //! sent, and continues a scan of the table. Once the slots belong to the target, the source finds
 //! and deletes its own copies of the items, the *leftovers*.
 //!
-//! `SHARDS` and the cursors in this file refer to a different kind of shard: the small hash tables
+//! The cursors in this file count *subtables*, the small hash tables
 //! that make up the keystore's table.
 
 use model::shards::{Slots, slot_of};
@@ -13,7 +13,7 @@ use model::transaction::{Edit, Effect};
 
 use super::Keystore;
 use crate::keystore::dataset::export::{Export, ExportStop};
-use crate::keystore::items::SHARDS;
+use crate::keystore::items::SUBTABLES;
 
 /// The number of examined items after which [`Keystore::estimate_bytes`] and
 /// [`Keystore::find_leftovers`] stop scanning.
@@ -59,7 +59,7 @@ impl Keystore {
         let keyspace = &self.data.keyspace;
         let (mut cursor, mut examined) = (0, 0);
         let (mut small_bytes, mut large_bytes) = (0, 0);
-        while cursor < SHARDS && examined < MAX_EXAMINED {
+        while cursor < SUBTABLES && examined < MAX_EXAMINED {
             let (passed, items) = keyspace.table.next_items(cursor);
             cursor += passed;
             for item in items.inspect(|_| examined += 1).filter(|item| keyspace.is_alive(*item)) {
@@ -75,7 +75,8 @@ impl Keystore {
         let queue_bytes = queues.filter(|bytes| *bytes >= LARGE_ITEM_BYTES).sum();
         // Scale the small items up from the sampled part of the table to all of it. The sample and
         // the queues may include the same large items, so use the larger sum instead of both.
-        let estimate = small_bytes * SHARDS as u64 / cursor as u64 + large_bytes.max(queue_bytes);
+        let estimate =
+            small_bytes * SUBTABLES as u64 / cursor as u64 + large_bytes.max(queue_bytes);
         estimate.min(self.size(0).bytes)
     }
 
@@ -99,7 +100,7 @@ impl Keystore {
         const MAX_CHANGES_BYTES: usize = 32 * 1024;
         let keyspace = &self.data.keyspace;
         let mut examined = 0;
-        while cursor < SHARDS && examined < MAX_EXAMINED && changes.len() < MAX_CHANGES_BYTES {
+        while cursor < SUBTABLES && examined < MAX_EXAMINED && changes.len() < MAX_CHANGES_BYTES {
             let (passed, items) = keyspace.table.next_items(cursor);
             cursor += passed;
             for item in items.inspect(|_| examined += 1).filter(|item| keyspace.is_alive(*item)) {
@@ -109,6 +110,6 @@ impl Keystore {
                 }
             }
         }
-        (cursor < SHARDS).then_some(cursor)
+        (cursor < SUBTABLES).then_some(cursor)
     }
 }

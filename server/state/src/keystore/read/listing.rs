@@ -20,7 +20,7 @@ use crate::keystore::checkpoint::FrozenKeystore;
 use crate::keystore::dataset::{Dataset, to_found};
 use crate::keystore::feeds::history::event_value;
 use crate::keystore::indexes::index_key;
-use crate::keystore::items::{ItemRef, SHARDS, hash_in_db};
+use crate::keystore::items::{ItemRef, SUBTABLES, hash_in_db};
 use crate::keystore::machine::Keystore;
 
 /// Freezing the keystore for a page takes about as long as examining this many slots.
@@ -222,8 +222,8 @@ const SLOTS_PER_KEPT: usize = 4;
 
 #[derive(Default)]
 struct Scan {
-    /// The number of shards examined so far.
-    examined_shards: usize,
+    /// The number of subtables examined so far.
+    examined_subtables: usize,
     page: BTreeSet<Box<[u8]>>,
     bytes: usize,
     /// The smallest key known not to fit on the page.
@@ -237,8 +237,8 @@ impl Scan {
     fn advance(&mut self, query: &Query, slots: usize, out: &mut impl Page) -> (bool, usize) {
         let mut cost = 0;
         while cost < slots {
-            if self.examined_shards < SHARDS {
-                cost += self.examine_shard(query, out);
+            if self.examined_subtables < SUBTABLES {
+                cost += self.examine_subtable(query, out);
             } else if let Some(listed) = self.page.pop_first() {
                 let Query { frozen, .. } = query;
                 let hash =
@@ -255,12 +255,12 @@ impl Scan {
         (false, cost)
     }
 
-    /// Examines the next shard.
-    fn examine_shard(&mut self, query: &Query, out: &impl Page) -> usize {
+    /// Examines the next subtable.
+    fn examine_subtable(&mut self, query: &Query, out: &impl Page) -> usize {
         let List { prefix, after, .. } = &query.list;
         let mut cost = 1;
         let mut fitting = Vec::new();
-        for item in query.frozen.shard(self.examined_shards) {
+        for item in query.frozen.subtable(self.examined_subtables) {
             cost += 1;
             let key = item.key();
             let is_past_end = self.end.as_ref().is_some_and(|end| key >= &end[..]);
@@ -270,7 +270,7 @@ impl Scan {
             }
         }
         cost += fitting.len() * SLOTS_PER_KEPT;
-        self.examined_shards += 1;
+        self.examined_subtables += 1;
         for listed in fitting {
             self.keep(query, listed, out);
         }

@@ -42,7 +42,7 @@ use crate::keystore::dataset::Dataset;
 use crate::keystore::dataset::rules::{EditContext, WriteTarget, splice_work_bytes};
 use crate::keystore::items::{
     DatabaseId, HashedKey, Item, ItemFields, ItemRef, KeyHasher, PerDatabase, Scratch, Table,
-    Usage, table_shard_of,
+    Usage, subtable_of,
 };
 use crate::keystore::machine::Keystore;
 use crate::keystore::machine::apply::extend_skips_hash;
@@ -483,18 +483,18 @@ impl<T: Keyed> Unapplied<T> {
         self.rows.find(self.hasher.hash(key), |row| row.value.key() == key)
     }
 
-    /// Returns the keys whose [shards](table_shard_of) are in `range`, and the number of rows that
+    /// Returns the keys whose [subtables](subtable_of) are in `range`, and the number of rows that
     /// had to be sorted to find them.
     pub(super) fn keys_at(&self, range: Range<usize>) -> (impl Iterator<Item = &[u8]>, usize) {
         let mut sorted = 0;
         let hashes = self.scan_order.get_or_init(|| {
             let mut hashes = Vec::from_iter(self.rows.iter().map(|row| row.hash));
             sorted = hashes.len();
-            hashes.sort_unstable_by_key(|hash| (table_shard_of(*hash), *hash));
+            hashes.sort_unstable_by_key(|hash| (subtable_of(*hash), *hash));
             hashes.dedup();
             hashes.into()
         });
-        let first_from = |position| hashes.partition_point(|hash| table_shard_of(*hash) < position);
+        let first_from = |position| hashes.partition_point(|hash| subtable_of(*hash) < position);
         let rows = hashes[first_from(range.start)..first_from(range.end)]
             .iter()
             .flat_map(|hash| self.rows.iter_hash(*hash).filter(move |row| row.hash == *hash));

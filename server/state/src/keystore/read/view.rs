@@ -22,7 +22,7 @@ use model::transaction::{
 use super::lookahead::{Keyed, Lookahead, Unapplied};
 use crate::command::{Fragment, Piece};
 use crate::keystore::dataset::rules::splice_work_bytes;
-use crate::keystore::items::{ItemRef, Keyspace, SHARDS, hash, table_shard_of};
+use crate::keystore::items::{ItemRef, Keyspace, SUBTABLES, hash, subtable_of};
 use crate::keystore::machine::Keystore;
 use crate::keystore::sessions::ReferringReply;
 
@@ -195,7 +195,7 @@ impl View<'_> {
         changes.into_iter().flat_map(Unapplied::values).map(Keyed::key)
     }
 
-    /// Returns the scan cursor of the first shard. The cursors of the other shards follow it.
+    /// Returns the scan cursor of the first subtable. The cursors of the other subtables follow it.
     ///
     /// The order of a scan depends on the table's hash seed, so a cursor from a table with another
     /// seed is meaningless here. The cursors are therefore derived from the seed, which makes a
@@ -203,7 +203,7 @@ impl View<'_> {
     /// another release may scan in a different order.
     fn first_cursor(&self) -> u64 {
         let name = hash::chained(b"cursor 2", self.keyspace().table.hasher().seed());
-        (name >> (u64::BITS - CURSOR_BITS)) & !(SHARDS as u64 - 1)
+        (name >> (u64::BITS - CURSOR_BITS)) & !(SUBTABLES as u64 - 1)
     }
 
     #[inline(always)]
@@ -331,11 +331,12 @@ impl Source for View<'_> {
 
     fn scan(&self, db: Db, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
         let first = self.first_cursor();
-        let at = cursor.checked_sub(first).filter(|at| *at < SHARDS as u64).unwrap_or(0) as usize;
+        let at =
+            cursor.checked_sub(first).filter(|at| *at < SUBTABLES as u64).unwrap_or(0) as usize;
         let table = &self.keyspace().table;
         let database = table.databases.id(db);
         let (passed, items) = table.next_items_of(database, at);
-        let is_last = at + passed == SHARDS;
+        let is_last = at + passed == SUBTABLES;
         let mut examined = 0;
         items.for_each(|item| {
             examined += 1;
@@ -348,9 +349,9 @@ impl Source for View<'_> {
                 visit(item.key(), item.item_type());
             }
         });
-        // Also report keys that exist only in the lookahead, together with the shard that will hold
-        // them. Otherwise a scan could pass that shard just before the key's entry is applied, and
-        // miss the key.
+        // Also report keys that exist only in the lookahead, together with the subtable that will
+        // hold them. Otherwise a scan could pass that subtable just before the key's entry is
+        // applied, and miss the key.
         if let Some(changes) = self.lookahead.and_then(|it| it.changes_in(db)) {
             let (keys, sorted) = changes.keys_at(at..at + passed);
             examined += sorted;
@@ -363,15 +364,15 @@ impl Source for View<'_> {
 
     fn scan_start(&self, cursor: u64) -> u64 {
         let first = self.first_cursor();
-        if (first..first + SHARDS as u64).contains(&cursor) { cursor } else { first }
+        if (first..first + SUBTABLES as u64).contains(&cursor) { cursor } else { first }
     }
 
     fn cursor_of(&self, key: &[u8]) -> u64 {
-        self.first_cursor() + table_shard_of(self.keyspace().table.hasher().hash(key)) as u64
+        self.first_cursor() + subtable_of(self.keyspace().table.hasher().hash(key)) as u64
     }
 
     fn random_cursor(&self) -> u64 {
-        self.first_cursor() + self.random() % SHARDS as u64
+        self.first_cursor() + self.random() % SUBTABLES as u64
     }
 
     fn idle_s(&self, db: Db, key: &[u8]) -> u64 {

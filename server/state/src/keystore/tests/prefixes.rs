@@ -19,7 +19,7 @@ pub(super) fn flush(keystore: &mut Keystore) {
 #[test]
 fn tombstones_are_bounded_however_fast_they_come() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
-    // Store enough items that nearly every shard is occupied.
+    // Store enough items that nearly every subtable is occupied.
     for number in 0..100_000u32 {
         set(&mut keystore, format!("kept/{number}").as_bytes(), b"x");
     }

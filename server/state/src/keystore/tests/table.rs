@@ -7,7 +7,7 @@ use model::item::ItemView;
 use proptest::prelude::*;
 
 use crate::keystore::items::{
-    DatabaseId, Garbage, ItemFields, KeyHasher, SHARDS_PER_PARTITION, Scratch, Table, Usage,
+    DatabaseId, Garbage, ItemFields, KeyHasher, SUBTABLES_PER_PARTITION, Scratch, Table, Usage,
     partition_of,
 };
 
@@ -43,7 +43,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Freeze),
         2 => (0..3_usize).prop_map(Step::Thaw),
         1 => (1..9_usize).prop_map(Step::Merge),
-        1 => prop_oneof![0..4_usize, 0..SHARDS_PER_PARTITION].prop_map(Step::Defragment),
+        1 => prop_oneof![0..4_usize, 0..SUBTABLES_PER_PARTITION].prop_map(Step::Defragment),
     ]
 }
 
@@ -98,7 +98,7 @@ proptest! {
                 }
                 Step::Thaw(_) => {}
                 Step::Merge(most) => _ = table.merge(most, &mut garbage),
-                Step::Defragment(shard) => _ = table.defragment(shard, &mut [0; 2]),
+                Step::Defragment(subtable) => _ = table.defragment(subtable, &mut [0; 2]),
             }
             prop_assert!(is_like(&table, &twin));
         }

@@ -15,7 +15,7 @@ use model::settings::EvictionOrder;
 use super::Eviction;
 use super::rank::{key_deadline_ms, rank};
 use crate::keystore::dataset::Dataset;
-use crate::keystore::items::{Due, ItemRef, SHARDS, hash};
+use crate::keystore::items::{Due, ItemRef, SUBTABLES, hash};
 
 /// The maximum number of items that a search examines. That takes about a millisecond.
 const MAX_EXAMINED: usize = 16 * 1024;
@@ -65,7 +65,7 @@ impl Random {
 /// The state that one search passes on to the next.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Cursor {
-    shard: usize,
+    subtable: usize,
     due: Due,
     /// The average memory of the previous search's candidates, or `None` if it found none.
     average_bytes: Option<u64>,
@@ -144,41 +144,41 @@ impl<'a> Search<'a, '_> {
             || self.sample.examined >= MAX_EXAMINED.min(self.data.budget.slots / 2)
     }
 
-    /// Examines every item in consecutive shards, starting at the cursor.
+    /// Examines every item in consecutive subtables, starting at the cursor.
     fn scan_table(&mut self) {
         let mut passed = 0;
-        while passed < SHARDS && !self.is_complete() {
-            let first = self.sample.cursor.shard;
-            let (shards, items) = self.data.keyspace.table.next_items(first);
-            passed += shards;
-            if passed <= SHARDS {
+        while passed < SUBTABLES && !self.is_complete() {
+            let first = self.sample.cursor.subtable;
+            let (subtables, items) = self.data.keyspace.table.next_items(first);
+            passed += subtables;
+            if passed <= SUBTABLES {
                 items.for_each(|item| self.examine(item));
-                self.sample.cursor.shard = (first + shards) % SHARDS;
-                self.sample.has_wrapped |= self.sample.cursor.shard == 0;
+                self.sample.cursor.subtable = (first + subtables) % SUBTABLES;
+                self.sample.has_wrapped |= self.sample.cursor.subtable == 0;
             }
         }
-        self.sample.is_exhaustive = passed >= SHARDS;
+        self.sample.is_exhaustive = passed >= SUBTABLES;
     }
 
-    /// Examines short runs of shards with random gaps between them, for at most one round.
+    /// Examines short runs of subtables with random gaps between them, for at most one round.
     fn skim_table(&mut self) {
         let keyspace = &self.data.keyspace;
-        let run_shards = (RUN_ITEMS * SHARDS as u64).div_ceil(keyspace.len().max(1)) as usize;
-        let mut position = self.sample.cursor.shard;
-        let round_end = position + SHARDS;
+        let run_subtables = (RUN_ITEMS * SUBTABLES as u64).div_ceil(keyspace.len().max(1)) as usize;
+        let mut position = self.sample.cursor.subtable;
+        let round_end = position + SUBTABLES;
         while position < round_end && !self.is_complete() {
-            let run_end = round_end.min(position + run_shards);
+            let run_end = round_end.min(position + run_subtables);
             while position < run_end {
-                let (shards, items) = keyspace.table.next_items(position % SHARDS);
-                position += shards;
+                let (subtables, items) = keyspace.table.next_items(position % SUBTABLES);
+                position += subtables;
                 if position <= run_end {
                     items.for_each(|item| self.examine(item));
                 }
             }
-            let max_gap = 2 * SKIPPED_PER_EXAMINED * run_shards;
+            let max_gap = 2 * SKIPPED_PER_EXAMINED * run_subtables;
             position = run_end + self.sample.cursor.random.below(max_gap + 1);
         }
-        self.sample.cursor.shard = position % SHARDS;
+        self.sample.cursor.subtable = position % SUBTABLES;
     }
 
     /// Examines every item in deadline order, starting at the cursor.

@@ -6,7 +6,7 @@
 //! table, because a snapshot would keep every overwritten item alive.
 //!
 //! The items are encoded as [records](model::shards::records) for the *target*, the shard that
-//! receives the slots. A *table shard* is unrelated: it is one of the small hash tables that make
+//! receives the slots. A *subtable* is one of the small hash tables that make
 //! up the keystore's table.
 //!
 //! A large collection keeps its elements in a [`Tree`], whose versions share their unchanged nodes.
@@ -26,7 +26,7 @@ use model::limits::ITEM_OVERHEAD_BYTES;
 use model::shards::records::{Content, Head, Record};
 use model::shards::{Slots, slot_of};
 
-use crate::keystore::items::{Garbage, ItemRef, Keyspace, SHARDS, table_shard_of};
+use crate::keystore::items::{Garbage, ItemRef, Keyspace, SUBTABLES, subtable_of};
 use trees::TreeChange;
 
 /// The number of examined items after which [`Export::fill`] yields. Examining them takes a
@@ -54,7 +54,7 @@ pub struct Export {
     shift_ms: i64,
     /// The size at which a message is full.
     message_bytes: usize,
-    /// The next table shard to scan.
+    /// The next subtable to scan.
     cursor: usize,
     /// The number of items that this round may still scan.
     scan_quota: usize,
@@ -102,7 +102,7 @@ impl Export {
 
     /// Returns whether the scan has passed the entire table.
     pub fn has_scanned_all(&self) -> bool {
-        self.cursor == SHARDS
+        self.cursor == SUBTABLES
     }
 
     /// Returns the approximate memory of the keys that have changed since this round began.
@@ -118,7 +118,7 @@ impl Export {
 
     /// Queues a changed key for the next round, unless the scan has yet to reach it.
     pub(super) fn note_change(&mut self, db: Db, hash: u64, key: &[u8]) {
-        if table_shard_of(hash) < self.cursor && self.covers(db, key) {
+        if subtable_of(hash) < self.cursor && self.covers(db, key) {
             self.mark_changed(db, key);
         }
     }
@@ -167,17 +167,17 @@ impl Export {
             } else if self.has_scanned_all() || self.scan_quota == 0 {
                 return ExportStop::RoundEnded;
             } else {
-                let count = self.scan_shard(keyspace, out);
+                let count = self.scan_subtable(keyspace, out);
                 self.scan_quota = self.scan_quota.saturating_sub(count);
                 examined += count;
             }
         }
     }
 
-    /// Encodes the exported items in the next occupied table shard. Items with a tree are added to
+    /// Encodes the exported items in the next occupied subtable. Items with a tree are added to
     /// `pending` instead, as are all items once `out` has reached twice `message_bytes`. Returns
-    /// the number of items examined, plus 1 for the table shard itself.
-    fn scan_shard(&mut self, keyspace: &Keyspace, out: &mut Vec<u8>) -> usize {
+    /// the number of items examined, plus 1 for the subtable itself.
+    fn scan_subtable(&mut self, keyspace: &Keyspace, out: &mut Vec<u8>) -> usize {
         let (passed, items) = keyspace.table.next_items(self.cursor);
         self.cursor += passed;
         let mut count = 1;

@@ -1,33 +1,33 @@
-//! A bit set of shard or partition numbers.
+//! A bit set of subtable or partition numbers.
 
 use std::ops::Range;
 
 /// A bit set that grows on demand. An empty set allocates no memory.
 #[derive(Clone, Default)]
-pub(super) struct ShardSet(Vec<u64>);
+pub(super) struct SubtableSet(Vec<u64>);
 
-impl ShardSet {
+impl SubtableSet {
     #[inline(always)]
-    pub(super) fn insert(&mut self, shard: usize) {
-        if shard / 64 >= self.0.len() {
-            self.grow(shard);
+    pub(super) fn insert(&mut self, subtable: usize) {
+        if subtable / 64 >= self.0.len() {
+            self.grow(subtable);
         }
-        self.0[shard / 64] |= 1 << (shard % 64);
+        self.0[subtable / 64] |= 1 << (subtable % 64);
     }
 
     #[cold]
-    fn grow(&mut self, shard: usize) {
-        self.0.resize(shard / 64 + 1, 0);
+    fn grow(&mut self, subtable: usize) {
+        self.0.resize(subtable / 64 + 1, 0);
     }
 
-    pub(super) fn remove(&mut self, shard: usize) {
-        if let Some(bits) = self.0.get_mut(shard / 64) {
-            *bits &= !(1 << (shard % 64));
+    pub(super) fn remove(&mut self, subtable: usize) {
+        if let Some(bits) = self.0.get_mut(subtable / 64) {
+            *bits &= !(1 << (subtable % 64));
         }
     }
 
-    pub(super) fn contains(&self, shard: usize) -> bool {
-        self.0.get(shard / 64).is_some_and(|bits| bits & 1 << (shard % 64) != 0)
+    pub(super) fn contains(&self, subtable: usize) -> bool {
+        self.0.get(subtable / 64).is_some_and(|bits| bits & 1 << (subtable % 64) != 0)
     }
 
     /// Returns the smallest member that is at least `at`.
