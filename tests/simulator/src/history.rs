@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
-use model::item::{Db, SCRIPTS_DB, db_in_slot, slot_of};
+use model::item::{Db, SCRIPTS_DB, db_with_ordinal, ordinal_of};
 use model::operation::{
     self, Delta, Fetch, Operation, Plain, Store, StoreVerb, Terms, Touch, pack_key,
 };
@@ -258,12 +258,12 @@ pub(crate) fn can_be_lock(key: Key) -> bool {
 
 /// The key's database.
 pub(crate) fn db_of(key: Key) -> Db {
-    db_in_slot(key / KEYS)
+    db_with_ordinal(key / KEYS)
 }
 
 /// The key in `db` that has the same name as `key`.
 pub(crate) fn key_in(db: Db, key: Key) -> Key {
-    slot_of(db) * KEYS + key % KEYS
+    ordinal_of(db) * KEYS + key % KEYS
 }
 
 /// The key's name.

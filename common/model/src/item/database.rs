@@ -1,11 +1,11 @@
-//! Database numbers, and the *slots* that identify databases in logs and checkpoints.
+//! Database numbers, and the *ordinals* that identify databases in logs and checkpoints.
 //!
 //! Formats 3 to 5 have 16 client databases followed by two internal ones. The internal databases
-//! keep those slots in later formats:
+//! keep those ordinals in later formats:
 //!
 //! ```text
 //! number   0 ... 15   scripts   channels   16 ... 255
-//! slot     0 ... 15   16        17         18 ... 257
+//! ordinal  0 ... 15   16        17         18 ... 257
 //! ```
 
 use bytes::BufMut;
@@ -32,13 +32,13 @@ pub const CHANNELS_DB: Db = SCRIPTS_DB + 1;
 /// The total number of databases, including the two internal ones.
 pub const ALL_DATABASES: u16 = CHANNELS_DB + 1;
 
-/// The number of client databases whose slots precede those of the internal databases.
+/// The number of client databases whose ordinals precede those of the internal databases.
 const LOW_DATABASES: u16 = FIRST_HIGH_DB as u16;
 const INTERNAL_DATABASES: u16 = ALL_DATABASES - DATABASES;
 
-/// Returns the slot of a database.
+/// Returns the ordinal of a database.
 #[inline(always)]
-pub const fn slot_of(db: Db) -> u16 {
+pub const fn ordinal_of(db: Db) -> u16 {
     match db {
         ..LOW_DATABASES => db,
         LOW_DATABASES..DATABASES => db + INTERNAL_DATABASES,
@@ -46,32 +46,32 @@ pub const fn slot_of(db: Db) -> u16 {
     }
 }
 
-/// Returns the database in `slot`, which must be less than [`ALL_DATABASES`].
+/// Returns the database with `ordinal`, which must be less than [`ALL_DATABASES`].
 #[inline(always)]
-pub const fn db_in_slot(slot: u16) -> Db {
-    match slot {
-        ..LOW_DATABASES => slot,
-        _ if slot < LOW_DATABASES + INTERNAL_DATABASES => slot - LOW_DATABASES + DATABASES,
-        _ => slot - INTERNAL_DATABASES,
+pub const fn db_with_ordinal(ordinal: u16) -> Db {
+    match ordinal {
+        ..LOW_DATABASES => ordinal,
+        _ if ordinal < LOW_DATABASES + INTERNAL_DATABASES => ordinal - LOW_DATABASES + DATABASES,
+        _ => ordinal - INTERNAL_DATABASES,
     }
 }
 
-/// Appends a database's slot as a variable-length number of one or two bytes.
+/// Appends a database's ordinal as a variable-length number of one or two bytes.
 #[inline(always)]
-pub(crate) fn put_slot(db: Db, out: &mut impl BufMut) {
-    put_number(slot_of(db).into(), out);
+pub(crate) fn put_db(db: Db, out: &mut impl BufMut) {
+    put_number(ordinal_of(db).into(), out);
 }
 
-/// Reads a slot written by [`put_slot`], and returns its database. Returns `None` if the slot is
-/// invalid.
+/// Reads an ordinal written by [`put_db`], and returns its database. Returns `None` if the ordinal
+/// is invalid.
 #[inline(always)]
-pub(crate) fn take_slot(input: &mut &[u8]) -> Option<Db> {
+pub(crate) fn take_db(input: &mut &[u8]) -> Option<Db> {
     if let [db @ ..FIRST_HIGH_DB, ref rest @ ..] = **input {
         *input = rest;
         return Some(db.into());
     }
-    let slot = u16::try_from(take_number(input)?).ok()?;
-    (slot < ALL_DATABASES).then(|| db_in_slot(slot))
+    let ordinal = u16::try_from(take_number(input)?).ok()?;
+    (ordinal < ALL_DATABASES).then(|| db_with_ordinal(ordinal))
 }
 
 #[cfg(test)]
@@ -79,16 +79,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_round_trip_and_match_format_5() {
+    fn ordinals_round_trip_and_match_format_5() {
         let written = |db| {
             let mut out = Vec::new();
-            put_slot(db, &mut out);
+            put_db(db, &mut out);
             out
         };
         assert_eq!([0, 15, SCRIPTS_DB, CHANNELS_DB, 16].map(written).concat(), [0, 15, 16, 17, 18]);
         for db in 0..ALL_DATABASES {
-            assert_eq!(take_slot(&mut &written(db)[..]), Some(db));
+            assert_eq!(take_db(&mut &written(db)[..]), Some(db));
         }
-        assert_eq!(take_slot(&mut &[0x82, 2][..]), None);
+        assert_eq!(take_db(&mut &[0x82, 2][..]), None);
     }
 }

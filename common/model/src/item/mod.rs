@@ -15,9 +15,10 @@ mod stamp;
 mod view;
 
 pub use database::{
-    ALL_DATABASES, CHANNELS_DB, DATABASES, Db, FIRST_HIGH_DB, SCRIPTS_DB, db_in_slot, slot_of,
+    ALL_DATABASES, CHANNELS_DB, DATABASES, Db, FIRST_HIGH_DB, SCRIPTS_DB, db_with_ordinal,
+    ordinal_of,
 };
-pub(crate) use database::{put_slot, take_slot};
+pub(crate) use database::{put_db, take_db};
 pub use event::{Event, EventId, EventKind, Events, REVISION_OFFSET};
 pub use lock::{LOCK_SUFFIX, lock_holder, lock_value, migration_mark};
 pub use stamp::{EXPIRY_STEP_MS, Stamp, step_of};

@@ -6,7 +6,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::item::{CHANNELS_DB, Db, is_plain_key, put_slot, take_slot};
+use crate::item::{CHANNELS_DB, Db, is_plain_key, put_db, take_db};
 use crate::limits::MAX_KEY_BYTES;
 
 /// An error from decoding an operation.
@@ -163,7 +163,7 @@ pub fn check_packed(mut packed: &[u8]) -> Result<(), OperationError> {
 
 /// Appends a key of any database to a list of packed keys.
 ///
-/// Since format 3, a key that is not [plain](is_plain_key) is encoded as `0:u8 slot:number
+/// Since format 3, a key that is not [plain](is_plain_key) is encoded as `0:u8 ordinal:number
 /// length:u16 bytes`. Since format 7, a length of `u16::MAX` is followed by another `u16` that
 /// holds the rest of the length.
 pub fn pack_any_key(db: Db, key: &[u8], out: &mut impl BufMut) {
@@ -171,7 +171,7 @@ pub fn pack_any_key(db: Db, key: &[u8], out: &mut impl BufMut) {
         return pack_key(key, out);
     }
     out.put_u8(0);
-    put_slot(db, out);
+    put_db(db, out);
     out.put_u16_le(key.len().try_into().unwrap_or(u16::MAX));
     if let Some(rest) = key.len().checked_sub(u16::MAX.into()) {
         out.put_u16_le(rest as u16);
@@ -200,9 +200,9 @@ pub fn check_any_packed(mut packed: &[u8]) -> Result<(), OperationError> {
 fn take_any_key<'a>(input: &mut &'a [u8]) -> Result<(Db, &'a [u8]), OperationError> {
     // A plain key starts with its length, which is never 0. A leading 0 marks the longer form.
     let Some(mut rest) = input.strip_prefix(&[0]) else { return Ok((0, key(input)?)) };
-    let db = take_slot(&mut rest).filter(|db| *db != CHANNELS_DB);
+    let db = take_db(&mut rest).filter(|db| *db != CHANNELS_DB);
 
-    // If no valid slot and length follow, read the input as a plain key. That fails with
+    // If no valid ordinal and length follow, read the input as a plain key. That fails with
     // `KeyLength(0)`.
     let (Some(db), &[low, high, ref rest @ ..]) = (db, rest) else {
         return Ok((0, key(input)?));

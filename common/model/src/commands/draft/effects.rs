@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! effects  has_guard:u8 [guard:u64] flushes:number reply:bytes change*
-//! change   code:u8 slot key:bytes fields
+//! change   code:u8 ordinal key:bytes fields
 //! item     deadline_ms:number type:u8 flags:number token:number
 //! hunk     front:number back:number middle:bytes
 //! ```
@@ -23,12 +23,12 @@
 //! | 7 | swap databases (`key` is empty) | `origins:bytes` |
 //! | 8 | change several parts of a value | `item hunk further:bytes` |
 //!
-//! Codes 5 to 7 always use slot 17. `further` holds more hunks (see `hunks.rs`). `base` is 0 for
+//! Codes 5 to 7 always use ordinal 17. `further` holds more hunks (see `hunks.rs`). `base` is 0 for
 //! the empty tree, 1 for the item's own tree, and 2 + n for the held tree with index n.
 //!
-//! Flushes are applied first, with bit n standing for slot n. They are followed by one change per
-//! key. A new value retains the first `front` and last `back` bytes of the old value, so a small
-//! change to a large item produces a small entry.
+//! Flushes are applied first, with bit n standing for ordinal n. They are followed by one change
+//! per key. A new value retains the first `front` and last `back` bytes of the old value, so a
+//! small change to a large item produces a small entry.
 //!
 //! Format 4 adds trees. A *hold* keeps a reference to an item's tree for use by later changes.
 //! Holds precede all other changes, so `RENAME` can move a tree of any size by naming its key. A
@@ -45,8 +45,9 @@
 //! number of database n. The flushes therefore use the old numbers, and all other changes use the
 //! new ones.
 //!
-//! A [slot](crate::item::slot_of) is the number that identifies a database in the log. Format
-//! 6 adds slots 18 and above, and swaps with up to 256 origins. Format 7 adds change type 8.
+//! An [ordinal](crate::item::ordinal_of) is the number that identifies a database in the log.
+//! Format 6 adds ordinals 18 and above, and swaps with up to 256 origins. Format 7 adds change type
+//! 8.
 
 use bytes::BufMut;
 use collections::Splices;
@@ -54,7 +55,7 @@ use collections::Splices;
 use super::flushes::Flushes;
 use super::hunks::{Hunk, Hunks};
 use super::numbering::Swap;
-use crate::item::{Db, ItemType, put_slot, take_slot};
+use crate::item::{Db, ItemType, put_db, take_db};
 use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
 use crate::message::Audience;
 use crate::operation::put_fields;
@@ -208,7 +209,7 @@ impl<'a> Effects<'a> {
     #[inline]
     pub fn first_key(&self) -> Option<(Db, &'a [u8])> {
         let mut rest = self.changes.get(1..)?;
-        Some((take_slot(&mut rest)?, take_bytes(&mut rest)?))
+        Some((take_db(&mut rest)?, take_bytes(&mut rest)?))
     }
 
     /// Returns whether the first change is an [`Edit::Splice`].
@@ -296,7 +297,7 @@ impl<'a> Effect<'a> {
             Edit::Configure(_) => 6,
             Edit::Swap(_) => 7,
         });
-        put_slot(self.db, out);
+        put_db(self.db, out);
         put_bytes(self.key, out);
         match self.edit {
             Edit::Remove | Edit::Hold => {}
@@ -334,7 +335,7 @@ impl<'a> Effect<'a> {
     #[inline(always)]
     fn take(input: &mut &'a [u8]) -> Option<Self> {
         let code = take_u8(input)?;
-        let db = take_slot(input)?;
+        let db = take_db(input)?;
         let key = take_bytes(input).filter(|key| {
             key.len() <= MAX_LONG_KEY_BYTES || (code == 5 && key.len() <= MAX_CHANNEL_BYTES)
         })?;

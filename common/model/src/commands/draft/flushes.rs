@@ -1,12 +1,12 @@
 //! The set of databases that a transaction empties, as encoded in its log entry.
 //!
-//! The set is a variable-length integer in which bit n stands for the database in [slot](slot_of)
-//! n. Each byte holds 7 bits, least significant first, and its top bit is set if another byte
-//! follows.
+//! The set is a variable-length integer in which bit n stands for the database with
+//! [ordinal](ordinal_of) n. Each byte holds 7 bits, least significant first, and its top bit is set
+//! if another byte follows.
 
 use bytes::BufMut;
 
-use crate::item::{ALL_DATABASES, Db, db_in_slot, slot_of};
+use crate::item::{ALL_DATABASES, Db, db_with_ordinal, ordinal_of};
 
 const BITS: u16 = 7;
 const CONTINUES: u8 = 0x80;
@@ -30,22 +30,24 @@ impl<'a> Flushes<'a> {
     /// Returns whether `db` is in the set.
     #[inline]
     pub fn contains(self, db: Db) -> bool {
-        !self.is_empty() && self.has_slot(slot_of(db))
+        !self.is_empty() && self.has_ordinal(ordinal_of(db))
     }
 
-    /// Returns the databases in slot order.
+    /// Returns the databases in ordinal order.
     #[inline]
     pub(super) fn databases(self) -> impl Iterator<Item = Db> + use<'a> {
-        self.slots().map(db_in_slot)
+        self.ordinals().map(db_with_ordinal)
     }
 
     #[inline]
-    fn slots(self) -> impl Iterator<Item = u16> + use<'a> {
-        (0..self.0.len() as u16 * BITS).filter(move |slot| self.has_slot(*slot))
+    fn ordinals(self) -> impl Iterator<Item = u16> + use<'a> {
+        (0..self.0.len() as u16 * BITS).filter(move |ordinal| self.has_ordinal(*ordinal))
     }
 
-    fn has_slot(self, slot: u16) -> bool {
-        self.0.get(usize::from(slot / BITS)).is_some_and(|bits| bits & 1 << (slot % BITS) != 0)
+    fn has_ordinal(self, ordinal: u16) -> bool {
+        self.0
+            .get(usize::from(ordinal / BITS))
+            .is_some_and(|bits| bits & 1 << (ordinal % BITS) != 0)
     }
 
     #[inline]
@@ -67,7 +69,7 @@ impl<'a> Flushes<'a> {
         }
         let last = input.iter().take(Self::MAX_BYTES).position(|bits| bits & CONTINUES == 0)?;
         let flushes = Flushes(input.split_off(..=last)?);
-        (flushes.slots().last()? < ALL_DATABASES).then_some(flushes)
+        (flushes.ordinals().last()? < ALL_DATABASES).then_some(flushes)
     }
 }
 
@@ -83,15 +85,15 @@ impl OwnedFlushes {
     }
 
     pub(super) fn insert(&mut self, db: Db) {
-        let slot = slot_of(db);
-        let at = usize::from(slot / BITS);
+        let ordinal = ordinal_of(db);
+        let at = usize::from(ordinal / BITS);
         while self.0.len() <= at {
             if let Some(last) = self.0.last_mut() {
                 *last |= CONTINUES;
             }
             self.0.push(0);
         }
-        self.0[at] |= 1 << (slot % BITS);
+        self.0[at] |= 1 << (ordinal % BITS);
     }
 }
 
@@ -118,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn take_rejects_truncated_input_and_unknown_slots() {
+    fn take_rejects_truncated_input_and_unknown_ordinals() {
         let mut bytes = OwnedFlushes::from_iter([255, 16]).0;
         assert!(Flushes::take(&mut &bytes[..]).unwrap().databases().eq([16, 255]));
         assert_eq!(Flushes::take(&mut &bytes[..9]), None);

@@ -2,8 +2,8 @@
 //! does not depend on the number of items.
 //!
 //! Clients, the log and events refer to a database by its *number*. Items, their hashes and their
-//! sums use its *id*, which never changes. Until the first swap, the id is the [slot](slot_of) of
-//! the number:
+//! sums use its *id*, which never changes. Until the first swap, the id is the
+//! [ordinal](ordinal_of) of the number:
 //!
 //! ```text
 //! number   0 1 2        SWAPDB 0 2        0 1 2
@@ -15,7 +15,7 @@
 //! swapped.
 
 use bytes::BufMut;
-use model::item::{DATABASES, Db, FIRST_HIGH_DB, db_in_slot, slot_of};
+use model::item::{DATABASES, Db, FIRST_HIGH_DB, db_with_ordinal, ordinal_of};
 use model::transaction::Swap;
 
 /// The permanent id of a database. Unlike the database's number, it is not changed by `SWAPDB`.
@@ -26,13 +26,13 @@ impl DatabaseId {
     /// Returns the id that the number `db` maps to before any swap.
     #[inline(always)]
     pub(crate) const fn initial_for(db: Db) -> Self {
-        DatabaseId(slot_of(db))
+        DatabaseId(ordinal_of(db))
     }
 
     /// Returns the number that this database has before any swap.
     #[inline(always)]
     pub(crate) fn initial_number(self) -> Db {
-        db_in_slot(self.0)
+        db_with_ordinal(self.0)
     }
 
     /// Returns this id's bit in a set of databases. All ids from 63 on share the highest bit.
