@@ -1,4 +1,4 @@
-// BullMQ for tests/shipping/moving_in/swap.rs: adds waiting, delayed and urgent jobs, or runs them.
+// BullMQ for tests/shipping/redis_migration/swap.rs: adds waiting, delayed and urgent jobs, or runs them.
 //
 //   node swapped_jobs.js HOST add|work
 

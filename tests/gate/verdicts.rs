@@ -25,7 +25,7 @@ const STEPS: [&str; 22] = [
     "tests/clients/install",
     "tests/clients/memcached_tests",
     "tests/clients/run",
-    "tests/clients/run_move",
+    "tests/clients/run_migration",
     "tests/clients/run_outages",
     "tests/clients/run_producers",
     "tests/clients/run_queues",

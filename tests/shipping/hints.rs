@@ -50,10 +50,10 @@ const MENTIONS: &[&str] = &[
     "store user passwd {name} --drop-old",
     // `handover/sentinel.rs` plays this.
     "store removelb {name}",
-    // `moving_in` plays the first, and the manual the second.
+    // `redis_migration` plays the first, and the manual the second.
     "store migrate --repair",
     "store config set {NOTIFY_KEYSPACE_EVENTS} '{events}'",
-    // `moving_in/files.rs` plays these.
+    // `redis_migration/files.rs` plays these.
     "store migrate --from FILE",
     "store migrate --from {snapshot}",
     // These name commands or kinds of them, and advise no command line.

@@ -1,5 +1,5 @@
 //! Tests `store redis-server` with Redis's RDB and AOF files. For tests against real Redis servers,
-//! see `tests/shipping/moving_in/swap.rs`.
+//! see `tests/shipping/redis_migration/swap.rs`.
 
 use std::fs;
 use std::net::SocketAddr;

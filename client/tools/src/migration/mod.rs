@@ -1,4 +1,4 @@
-//! Moves the clients of a running memcached server to the cluster without losing any writes.
+//! Migrates the clients of a running memcached server to the cluster without losing any writes.
 //!
 //! ```text
 //! 1. copy     clients --> proxy --> memcached    the proxy notes which keys are written
@@ -104,8 +104,8 @@ struct Evicted {
 }
 
 impl Migration {
-    /// Prepares to move the clients of the memcached server at `memcached_at` to the cluster whose
-    /// load balancers are at `cluster_at`. `access` applies to the cluster.
+    /// Prepares to migrate the clients of the memcached server at `memcached_at` to the cluster
+    /// whose load balancers are at `cluster_at`. `access` applies to the cluster.
     ///
     /// # Errors
     /// Fails if either side does not reply, or if the cluster cannot take over the clients because

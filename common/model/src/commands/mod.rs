@@ -60,7 +60,7 @@ pub use families::field_expiry::REMOVE_EXPIRED_FIELDS;
 pub use families::functions::{LIBRARIES, libraries_in};
 pub use families::held_expiry::{RELEASE_EXPIRIES, held_ms};
 pub use families::info::REDIS_VERSION;
-pub use families::moves::{HELD_BY_OTHER, HOLD_LEASE, HOLDS, abandoned_holds};
+pub use families::migration::{HELD_BY_OTHER, HOLD_LEASE, HOLDS, abandoned_holds};
 pub(crate) use families::payloads::{LoadedKey, load_key};
 pub use families::shards::{
     GET_LAYOUT, LAYOUT_CHANGED, NEXT_MESSAGE, RECEIVE_MESSAGE, SET_LAYOUT, SPAN_SLOTS, answer_in,

@@ -49,7 +49,7 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("keys", families::pages::COMMANDS),
     ("keys", families::payloads::COMMANDS),
     ("expiry", families::held_expiry::COMMANDS),
-    ("expiry", families::moves::COMMANDS),
+    ("expiry", families::migration::COMMANDS),
     ("the server", families::shards::COMMANDS),
     ("pops in doubt", families::unacked::COMMANDS),
 ];

@@ -44,8 +44,8 @@ pub fn lock_holder(value: &[u8]) -> Option<&[u8]> {
     rest.strip_suffix(HOLDER_ID_SEPARATOR.as_bytes()).filter(|_| is_id)
 }
 
-/// Returns the key of the item that records that the clients of the server `memcached` have moved
-/// to the cluster.
+/// Returns the key of the item that records that the clients of the server `memcached` have
+/// migrated to the cluster.
 pub fn migration_mark(memcached: impl std::fmt::Display) -> String {
     format!("{MIGRATION_MARK_PREFIX}{memcached}{LOCK_SUFFIX}")
 }

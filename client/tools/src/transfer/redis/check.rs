@@ -1,5 +1,5 @@
-//! Predicts what would not work after moving from a Redis server to the cluster, without changing
-//! anything.
+//! Predicts what would not work after a migration from a Redis server to the cluster, without
+//! changing anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 

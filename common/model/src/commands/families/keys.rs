@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{moves, unacked};
+use super::{migration, unacked};
 use crate::commands::arguments::{database, is_flush_mode, is_keyword};
 use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Item, Reply};
@@ -133,7 +133,7 @@ fn flush(draft: &mut Draft<'_>, args: &[Bytes], databases: std::ops::Range<Db>) 
         ));
     }
     unacked::forget_databases(draft, &databases)?;
-    moves::record_flush(draft, &databases)?;
+    migration::record_flush(draft, &databases)?;
     match databases.len() {
         1 => draft.flush(databases.start),
         _ => draft.databases_in_use().for_each(|db| draft.flush(db)),

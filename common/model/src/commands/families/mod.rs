@@ -29,7 +29,7 @@ pub(super) mod items;
 pub(super) mod keys;
 pub(super) mod lists;
 pub(super) mod memory;
-pub(super) mod moves;
+pub(super) mod migration;
 pub(super) mod objects;
 mod overlay;
 pub(super) mod pages;

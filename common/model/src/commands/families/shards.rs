@@ -28,7 +28,7 @@ use bytes::Bytes;
 use collections::types::Hash;
 
 use super::imports;
-use super::moves::HOLDS;
+use super::migration::HOLDS;
 use super::unacked::{UNACKED, UnackedPop};
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::spec::{ADMIN, ANY_KEY, AT_LEADER, FULL_PERMISSIONS, INTERNAL, NO_KEY, Spec};

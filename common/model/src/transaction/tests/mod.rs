@@ -8,7 +8,7 @@ mod field_expiry;
 mod forms;
 mod limits;
 mod lists;
-mod moves;
+mod migration;
 mod numbers;
 mod objects;
 mod properties;

@@ -119,7 +119,7 @@ impl Shared {
         databases(self.only_db, self.limit.last_db)
     }
 
-    /// Records the start of the move at all destinations, before any item is written.
+    /// Records the start of the migration at all destinations, before any item is written.
     pub(super) async fn begin(&self) -> Result<(), CopyError> {
         let _writing = self.writing.read().await;
         self.acquire_holds().await?;
@@ -155,7 +155,8 @@ impl Shared {
         self.deployment.check_unchanged().await
     }
 
-    /// Records the end of the move at all destinations, after the expiry times have been released.
+    /// Records the end of the migration at all destinations, after the expiry times have been
+    /// released.
     pub(super) async fn end(&self, is_switched: bool) -> Result<(), CopyError> {
         let all = self.destinations.iter().map(|to| to.end(is_switched));
         join_all(all).await.into_iter().collect()

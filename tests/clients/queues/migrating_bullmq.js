@@ -1,6 +1,6 @@
-// A BullMQ application that moves from a running server to the store, as its operator would move it.
+// A BullMQ application that is migrated from a running server to the store, as an operator would.
 //
-//   node moving_bullmq.js STORE SOURCE LOAD-BALANCER
+//   node migrating_bullmq.js STORE SOURCE LOAD-BALANCER
 
 const assert = require("node:assert/strict");
 const { spawn } = require("node:child_process");

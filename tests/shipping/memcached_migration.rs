@@ -1,5 +1,5 @@
-//! Tests `store migrate --serve`, which must lose no increment while clients move from memcached to
-//! a cluster.
+//! Tests `store migrate --serve`, which must lose no increment while clients migrate from memcached
+//! to a cluster.
 
 use std::io::{Read, Write};
 use std::net::SocketAddr;
@@ -108,7 +108,7 @@ fn count(at: SocketAddr, way: usize, stop: &AtomicBool, done: &AtomicU64) -> u64
 }
 
 #[test]
-fn no_write_is_lost_when_clients_move() {
+fn no_write_is_lost_when_clients_migrate() {
     let Some(stock) = Stock::start() else { return };
     let mut old = Connection::open(stock.address).unwrap();
     for key in ["visits", "guarded", "kept", "changed", "deleted"] {
