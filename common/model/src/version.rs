@@ -45,139 +45,15 @@ pub const OLDEST_PEER: u32 = 8;
 /// The newest version that this program supports.
 pub const NEWEST: u32 = 9;
 
-/// The first version with transactions, databases and hashes.
-pub const TRANSACTIONS: u32 = 3;
-
-/// The first version in which one operation may span several turns of the server loop, log entries
-/// and frames.
-pub const LONG_WORK: u32 = 4;
-
-/// The first version with lists, sets, sorted sets, streams, and hashes of any size.
-pub const COLLECTIONS: u32 = 4;
-
-/// The first version in which a user can keep its old password beside a new one.
-pub const TWO_PASSWORDS: u32 = 4;
-
-/// The first version in which a forwarded transaction carries, as a number, the format version of
-/// the node that received it from the client. Earlier versions have only a single bit for this.
-pub const NUMBERED_ORIGIN: u32 = 5;
-
-/// The first version in which a follower reports to the leader that it cannot write to its log.
-pub const LOG_TROUBLE: u32 = 5;
-
-/// The first version in which a server's buffer of recent Pub/Sub messages may
-/// [omit](crate::message::Omission) messages during a burst.
-pub const OMISSIONS: u32 = 5;
-
-/// The first version in which the leader keeps a list of load balancers and designates one of them
-/// as the master for Sentinel clients.
-pub const LB_LIST: u32 = 5;
-
-/// The first version in which a blocking pop has a *delivery tag*, which identifies one attempt of
-/// the pop. The cluster keeps the popped elements under that tag until the client's node confirms
-/// that the reply was delivered.
-pub const DELIVERY_TAGS: u32 = 5;
-
-/// The first version in which the leader keeps a blocking command's first poll open instead of
-/// answering it at once. The leader sends an early reply, the *receipt*, with the client's position
-/// in the queue of waiting clients. The pop itself then removes the client from that queue, so no
-/// separate request is needed.
-pub const RECEIPTS: u32 = 5;
-
-/// The first version with chunked strings and with values larger than the item size.
-pub const LARGE_VALUES: u32 = 5;
-
-/// The first version in which several transactions of a batch may share one log entry, called a
-/// *bundle*.
-pub const BUNDLES: u32 = 5;
-
-/// The first version in which a write that changes nothing may be answered without a log entry.
-/// Such a write does not extend the lifetime of its session, and nodes that forward writes allow
-/// for that from this version on.
-pub const UNLOGGED_WRITES: u32 = 5;
-
-/// The first version that supports client-side caching (`CLIENT TRACKING`). A transaction can
-/// report the keys that it read and changed, and a node can poll the leader for changed keys.
-pub const TRACKING: u32 = 5;
-
-/// The first version with function libraries.
-pub const FUNCTIONS: u32 = 5;
-
-/// The first version in which a load balancer can itself check with the followers that the leader
-/// is still in charge, on behalf of the reads that it forwards. A *mandate* is the leader's term
-/// together with the voters that could elect a successor. Load balancers also send datagrams from
-/// this version on.
-pub const MANDATES: u32 = 5;
-
-/// The first version whose servers send RDB files.
-pub const RDB_FILES: u32 = 5;
-
-/// The first version whose servers can send an RDB file that contains only the functions.
-pub const FUNCTION_FILES: u32 = 6;
-
-/// The first version in which the cluster automatically corrects its Unix time after the servers'
-/// system clocks have been set back.
-pub const FOLLOWED_CLOCKS: u32 = 6;
-
-/// The first version in which the causes of errors are sent along with the replies.
-pub const ERROR_CAUSES: u32 = 6;
-
-/// The first version in which a node can ask the leader which commands a script called, so that
-/// `MONITOR` can show them.
-pub const SCRIPT_CALLS: u32 = 6;
-
-/// The first version with databases 16 to 255.
-pub const HIGH_DATABASES: u32 = 6;
-
-/// The first version in which a long poll is a separate kind of request. Earlier versions encode it
-/// as a transaction with an internal command.
-pub const POLLS: u32 = 6;
-
-/// The first version in which leadership moves to the host that sentinels report as the master.
-pub const COLOCATION: u32 = 6;
-
-/// The first version in which the replicated state counts client writes. *Rivals* are clusters that
-/// descend from the same cluster through `store recover`. They compare these counts to decide which
-/// of them keeps running.
-pub const RIVALS: u32 = 7;
-
-/// The first version with Redis's ACLs, and with all parameters of `CONFIG SET`.
-pub const ACLS: u32 = 6;
-
-/// The first version in which a member can be a standby.
-pub const STANDBYS: u32 = 6;
-
-/// The first version in which a switchover is recorded in the log and completed by the leader.
-pub const RECORDED_SWITCHOVERS: u32 = 7;
-
-/// The first version whose servers save their host's redis.conf or ACL file at another node's
-/// request, and report whether they were started with a password.
-pub const SAVED_FILES: u32 = 7;
-
-/// The first version in which the replicated state records whether the cluster has ever had a
-/// watch, and whether a client port with subscribers has recently gone silent. Servers use the
-/// first fact to keep the change history small until someone watches it. They use the second to
-/// keep few Pub/Sub messages unless a port may come back and ask for them.
-pub const UNWATCHED_FEEDS: u32 = 7;
-
 /// The first version in which the change history holds only keys until the cluster's first watch.
 pub const KEY_HISTORY: u32 = 9;
 
 /// The first version in which a stream records that `XCFGSET` has chosen its number of receipts.
 pub const CHOSEN_RECEIPT_LIMITS: u32 = 9;
 
-/// The first version with eviction policies other than LRU.
-pub const ALL_POLICIES: u32 = 7;
-
-/// The first version whose servers can start with an eviction policy but no memory limit.
-pub const POLICY_WITHOUT_LIMIT: u32 = 8;
-
 /// The first version whose ACL rules may name all commands and categories of Redis 8.12, Valkey 9.2
 /// and their modules.
 pub const ALL_ACL_NAMES: u32 = 9;
-
-/// The first version in which a cluster can be a [shard](crate::shards).
-pub const SHARDS: u32 = 8;
 
 /// The first version that records the last write of `store migrate`, and flushes after a copy. A
 /// later copy needs both to recognize what clients have changed.
@@ -196,9 +72,6 @@ pub const DEPARTURES: u32 = 9;
 
 /// The first version whose load balancers reply to the dashboards of other shards.
 pub const SHARD_OVERVIEWS: u32 = 9;
-
-/// The first version in which the logged reply of a `GET` can refer to the stored value.
-pub const READ_REFERENCES: u32 = 7;
 
 /// The range of format versions that a program supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

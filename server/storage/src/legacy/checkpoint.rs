@@ -19,7 +19,7 @@ use std::borrow::Cow;
 
 use bytes::{Buf, BufMut, Bytes};
 use model::operation::Outcome;
-use state::keystore::format0::ITEM_INDEX;
+use state::semantics::format0::ITEM_INDEX;
 
 use super::log::expiry_s;
 
