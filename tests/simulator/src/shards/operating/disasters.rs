@@ -124,6 +124,10 @@ impl Disaster {
                     deployment.exposed.insert(empty);
                     deployment.successor = Some((empty, self.shard));
                     (self.phase, self.noticed_at) = (Phase::Forming, now_us + 300_000);
+                } else if deployment.directory().get(&self.shard) != Some(&self.victim) {
+                    // Another operator has removed the shard, so no greeting will arrive.
+                    deployment.retire(empty);
+                    self.phase = Phase::AcceptingLoss;
                 }
             }
             Phase::Forming | Phase::Removing => {
