@@ -231,7 +231,7 @@ impl World {
 
         let sequence = u64::from(number) + 1;
         let id = RequestId { session: SESSION, sequence, done_below: sequence };
-        let id = Some(id).filter(|_| writer.rng.chance(500));
+        let id = writer.rng.chance(500).then_some(id);
         let operation = write.operation(key, number);
         let command = Command::write(stamp, id, operation.borrowed());
         let reply = writer.append(&command, |model| model.apply(number, key, &write, stamp));

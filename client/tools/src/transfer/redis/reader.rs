@@ -316,9 +316,9 @@ impl Reader {
 
     /// Looks up the items' lengths and skips strings that are too large.
     async fn with_lengths(&mut self, all: Vec<KeyToRead>) -> Result<Vec<KeyToRead>, SourceError> {
-        all.iter().for_each(|it| {
-            self.link.push(&[it.item_type.info().length_command.as_bytes(), &it.key])
-        });
+        for it in &all {
+            self.link.push(&[it.item_type.info().length_command.as_bytes(), &it.key]);
+        }
         self.link.send().await?;
         let mut fitting = Vec::with_capacity(all.len());
         for wanted in all {
@@ -333,7 +333,7 @@ impl Reader {
                     _ => self.skip(Stop::PageTooLarge, &wanted)?,
                 },
                 other => {
-                    self.skip(Stop::of(other, wanted.item_type.info().length_command), &wanted)?
+                    self.skip(Stop::of(other, wanted.item_type.info().length_command), &wanted)?;
                 }
             }
         }

@@ -123,7 +123,6 @@ fn watch_requests_and_answers_round_trip() {
             prefix: "a/".into(),
             after,
             skips_values: true,
-            ..ListItems::default()
         };
         assert_eq!(ListItems::from_transaction(&list.transaction().unwrap()), Some(Ok(list)));
     }
