@@ -72,6 +72,14 @@ pub fn next_step(
     if let Some(next) = catch_up(layouts, &known) {
         return Ok(Step::Store(next));
     }
+    // An interrupted addition may have reached none of these shards. They could still learn of the
+    // new shard and give it slots, so it must not be reported as removed.
+    if let Some(id) = leaving.iter().find(|id| known.member(**id).is_none()) {
+        return Err(format!(
+            "the other shards do not know shard {id} yet: complete its addition with \
+             `store shards add`, and repeat this command"
+        ));
+    }
     let (leaving, staying): (Vec<_>, Vec<_>) =
         known.current_members().map(|it| it.id).partition(|id| leaving.contains(id));
     if leaving.is_empty() {

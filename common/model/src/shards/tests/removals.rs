@@ -66,6 +66,12 @@ fn a_shard_without_slots_is_removed_whether_or_not_it_is_reachable() {
 }
 
 #[test]
+fn removal_of_a_shard_that_the_others_do_not_know_fails() {
+    let refusal = removal::next_step(&deployment(), &[4], false).unwrap_err();
+    assert!(refusal.contains("do not know shard 4"), "{refusal}");
+}
+
+#[test]
 fn a_handover_at_any_step_of_a_removal_fails_exactly_one_of_them() {
     for (steps, source) in (0..6).flat_map(|steps| [(steps, 1), (steps, 2)]) {
         let mut layouts = without_third();
