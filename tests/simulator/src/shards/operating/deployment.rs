@@ -121,6 +121,7 @@ impl Deployment {
     pub(super) fn retire(&mut self, number: usize) {
         let at = self.network.now.mono_us + self.network.rng.below(1_000_000);
         self.removed.entry(number).or_insert(at);
+        self.newcomer.take_if(|newcomer| *newcomer == number);
     }
 
     pub(super) fn stop_removed_shards(&mut self) {
