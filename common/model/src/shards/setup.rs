@@ -284,12 +284,24 @@ fn complete(candidates: &[Candidate], request: Request) -> Plan {
     if let Some(&(id, index)) =
         shards.iter().find(|(_, index)| candidates[*index].in_stage(Stage::Active).is_none())
     {
+        // Shards link only to the members that they know. So announce a new shard to all of them
+        // before it serves, or an interruption could leave it with slots that some cannot find.
+        let claim = known.members[usize::from(id) - 1].claim();
+        let is_unaware = |layout: &Layout| layout.member(id).is_none_or(|it| it.claim() < claim);
+        let announce = |(_, other): &(ShardId, usize)| {
+            candidates[index].in_stage(Stage::Reserved)?;
+            candidates[*other].in_stage(Stage::Active).filter(|it| is_unaware(it))?;
+            update_hints(candidates, *other, &known)
+        };
+        if let Some(step) = shards.iter().find_map(announce) {
+            return Ok(Some(step));
+        }
         return activate(candidates, index, Layout { own: id, ..known });
     }
 
     // Add one new shard at a time. Reserve its cluster, and then add it to the layout of the shard
     // with the lowest number, which makes the assignment of the new number final. A later call
-    // finds the new member and activates it above.
+    // finds the new member above, announces it to the other shards, and activates it.
     if let Some(&index) = added.first() {
         let it = &candidates[index];
         if let Some(layout) = it.established() {

@@ -345,6 +345,16 @@ fn plans_move_as_few_slots_as_possible() {
 }
 
 #[test]
+fn a_new_shard_serves_only_once_all_others_know_it() {
+    let mut candidates = empty(4);
+    form(&mut candidates[..3]).unwrap();
+    while candidates[3].layout.as_ref().is_none_or(|it| it.stage != Stage::Active) {
+        assert_eq!(run(&mut candidates, Request::default(), 1), Ok(1));
+    }
+    assert!(candidates.iter().all(|it| it.layout.as_ref().unwrap().member(4).is_some()));
+}
+
+#[test]
 fn setup_does_not_bring_back_a_shard_that_is_removed_while_it_runs() {
     // The removal is recorded either by the shard itself, or by another one that cannot reach it.
     for recorder in [2, 0] {
