@@ -43,7 +43,7 @@ pub(super) const ORDER: &[(&str, &[&str])] = &[
             "rdb_source",
         ],
     ),
-    ("server/state/src/", &["keystore", "command"]),
+    ("server/state/src/", &["keystore", "command", "semantics"]),
     (
         "server/storage/src/",
         &[
@@ -62,6 +62,7 @@ pub(super) const ORDER: &[(&str, &[&str])] = &[
     ("server/replica/src/", &["control", "requests"]),
     ("server/tools/src/", &["backup", "inspect"]),
     ("server/src/", &["runtime", "config"]),
+    ("embed/src/", &["replica", "config", "network", "error"]),
     ("lb/src/", &["runtime", "stats", "balancer", "routing", "cluster", "config"]),
     ("web/src/", &["port", "systemd", "dashboard", "admin", "metrics", "health", "node", "auth"]),
     ("client/tools/src/", &["cli", "migration", "transfer"]),

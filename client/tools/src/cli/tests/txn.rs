@@ -78,7 +78,7 @@ fn invalid_line_is_reported_and_nothing_is_sent() {
         ("get a --raw", "use --json"),
         ("decr a 9223372036854775808", "at most"),
         ("redis", "no name"),
-        ("redis set a \"b", "not closed"),
+        ("redis set a \"b", "quotes are unbalanced"),
         ("redis set a \"b\"c", "end of an argument"),
         (&endless, "line 1001: the transaction cannot be run: it has more than 1000000 operations"),
     ] {

@@ -118,12 +118,7 @@ fn watch_requests_and_answers_round_trip() {
         assert_eq!(parse(&transaction), Some(Ok(poll)));
     }
     for after in [None, Some(Bytes::new()), Some("a/b".into())] {
-        let list = ListItems {
-            db: 2,
-            prefix: "a/".into(),
-            after,
-            skips_values: true,
-        };
+        let list = ListItems { db: 2, prefix: "a/".into(), after, skips_values: true };
         assert_eq!(ListItems::from_transaction(&list.transaction().unwrap()), Some(Ok(list)));
     }
     let mut encoded = Vec::new();

@@ -355,7 +355,7 @@ fn old_state_is_released_before_loading_snapshot() {
     let arrived = alone.receive_snapshot(50);
     let (sender, old) = mpsc::channel();
     alone.input(Input::ReleaseState(sender));
-    assert_eq!(old.recv().unwrap().applied(), 1);
+    assert_eq!(old.recv().unwrap().applied(), 2);
     assert!(alone.pass(SECOND).is_none() && alone.replica.driver().local.awaits_snapshot);
     alone.input(arrived);
     alone.pass(SECOND);
@@ -471,8 +471,8 @@ fn idle_sole_leader_stops_immediately_with_final_checkpoint() {
     alone.input(Input::Stop);
     assert!(alone.notes.is_closed, "nobody else could lead");
     assert!(matches!(alone.pass(0), Some(ExitReason::Stopped)));
-    let (_, meta) = alone.replica.close(&mut alone.notes).expect("the first entry is new");
-    assert_eq!(meta.index, 1);
+    let (_, meta) = alone.replica.close(&mut alone.notes).expect("the first entries are new");
+    assert_eq!(meta.index, 2);
 }
 
 struct Nobody;

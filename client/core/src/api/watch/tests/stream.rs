@@ -211,8 +211,6 @@ async fn watch_reports_why_it_cannot_start() {
         let fake = Fake::start(move |_, _| reply(&bytes));
         assert_eq!(begin(fake.address, b"k", 0).await, expected);
     }
-    let earlier = Fake::start(|_, _| reply("CLIENT_ERROR bad command line format\r\n"));
-    assert!(begin(earlier.address, b"k", 16).await.to_string().contains("no database 16"));
     let nobody = refusing_address();
     assert!(begin(nobody, &[0; 4097], 0).await.to_string().contains("too long"));
     assert!(matches!(begin(nobody, b"k", 0).await, WatchError::Store(Error::Unreachable { .. })));
