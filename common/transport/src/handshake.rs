@@ -4,7 +4,7 @@
 use std::pin::pin;
 
 use cluster::control::Hello;
-use model::version::Versions;
+use model::version::{OLDEST_PEER, Versions};
 use quinn::{Connection, ConnectionError, RecvStream};
 use serde::{Deserialize, Serialize};
 
@@ -133,7 +133,7 @@ async fn read_peer_hello(
         return Err(BadHello::Version(format!("one side names no versions: {UPGRADE_ADVICE}")));
     };
     if versions.shared(ours.versions).is_none() {
-        let is_outdated = versions.newest < ours.versions.oldest;
+        let is_outdated = versions.newest < OLDEST_PEER;
         return Err(BadHello::Version(format!(
             "one side speaks protocol {versions}, the other {}: {}",
             ours.versions,
