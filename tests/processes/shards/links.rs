@@ -151,7 +151,7 @@ fn another_host_relays_a_move_if_the_master_cannot_reach_the_target() {
     let Some(network) = Network::create_or_skip(3, "a move around a broken path") else { return };
     let deployment = Deployment(Background::with(places::several(2)));
     let home = &deployment.0;
-    let [master, replica, target] = [0, 1, 2].map(|place| network.places()[place].ip);
+    let [first, second, target] = [0, 1, 2].map(|place| network.places()[place].ip);
     let store_at = |place: usize, line: String| {
         let prefix = &network.places()[place].prefix;
         let args = prefix[1..].iter().map(String::as_str).chain([store_program()]);
@@ -159,21 +159,21 @@ fn another_host_relays_a_move_if_the_master_cannot_reach_the_target() {
         finish_in_time(command(&prefix[0], home.cwd(), &args).envs(timeouts::of_new_node()))
             .expect(0);
     };
-    store_at(0, format!("up --servers 1 --ip {master}"));
+    store_at(0, format!("up --servers 1 --ip {first}"));
     store_at(
         1,
-        format!("addlb --name lb-2 --cip {replica} --sip {replica} --cport 5002 --sport 5001"),
+        format!("addlb --name lb-2 --cip {second} --sip {second} --cport 5002 --sport 5001"),
     );
     deployment.share_key("second");
     store_at(2, format!("up --dir second --servers 1 --ip {target}"));
-    home.store(&format!("shards form {master}:5002 {target}:5002")).expect(0);
+    home.store(&format!("shards form {first}:5002 {target}:5002")).expect(0);
     let connect = |ip| Redis::open(SocketAddr::from((ip, 5002))).unwrap();
-    connect(master).expect(&[("SET bar 1", "+OK")]);
-    let role = |ip| connect(ip).ask("ROLE");
-    let master = if role(master).starts_with("[master") { master } else { replica };
+    connect(first).expect(&[("SET bar 1", "+OK"), ("SET b 1", "+OK")]);
 
-    network.cut(&[(master, target), (target, master)]);
-    home.store("shards move --key bar --to 2").expect(0);
-    connect(target).expect(&[("GET bar", "1")]);
-    assert!(role(master).starts_with("[master"));
+    // Either host may be the master, so each of them loses its path in turn.
+    for (host, key) in [(first, "bar"), (second, "b")] {
+        network.cut(&[(host, target), (target, host)]);
+        home.store(&format!("shards move --key {key} --to 2")).expect(0);
+        connect(target).expect(&[(&format!("GET {key}"), "1")]);
+    }
 }
