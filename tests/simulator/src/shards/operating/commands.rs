@@ -26,6 +26,9 @@ pub(super) struct Command {
     directory: BTreeMap<ShardId, usize>,
     /// A shard that is running, but that the command's machine cannot reach.
     unreachable: Option<ShardId>,
+    /// The shards that are removed together with a lost one, which keeps their addition from
+    /// being completed.
+    unfinished: Vec<ShardId>,
     phases: VecDeque<Phase>,
     wakes_at: Time,
     store: Option<Store>,
@@ -79,6 +82,11 @@ impl Command {
         let line = format!("remove {id} (accepts loss: {accepts_loss}, blind: {unreachable:?})");
         let mut command = Command::new(deployment, line, [Phase::Remove { id, accepts_loss }]);
         command.unreachable = unreachable;
+        for (other, number) in command.directory.iter().filter(|_| accepts_loss) {
+            if !deployment.network.clusters[*number].layout().is_some_and(Layout::is_established) {
+                command.unfinished.push(*other);
+            }
+        }
         if command.snapshot(deployment).contains_key(&id) {
             command.phases.push_front(Phase::Plan(Goal::Drained(vec![id])));
         }
@@ -100,7 +108,8 @@ impl Command {
     fn new(deployment: &Deployment, line: String, phases: impl Into<VecDeque<Phase>>) -> Command {
         deployment.network.note(|| format!("$ store shards {line}"));
         let (directory, phases) = (deployment.directory(), phases.into());
-        Command { line, directory, unreachable: None, phases, wakes_at: 0, store: None }
+        let (unreachable, unfinished) = (None, Vec::new());
+        Command { line, directory, unreachable, unfinished, phases, wakes_at: 0, store: None }
     }
 
     /// Postpones the command's first step.
@@ -181,7 +190,10 @@ impl Command {
             Step::Wait(_) => self.wakes_at = network.now.mono_us + POLL_INTERVAL_US,
             Step::Done => {
                 if let Some(Phase::Remove { id, .. }) = self.phases.pop_front() {
-                    self.directory.get(&id).into_iter().for_each(|it| deployment.retire(*it));
+                    let removed = self.unfinished.iter().chain([&id]);
+                    for number in removed.filter_map(|id| self.directory.get(id)) {
+                        deployment.retire(*number);
+                    }
                 }
             }
         }
@@ -190,7 +202,9 @@ impl Command {
 
     fn next_step(&mut self, layouts: &Layouts) -> Result<Step, String> {
         let require_all_but = |optional: Option<ShardId>| {
-            let mut required = self.directory.keys().filter(|id| Some(**id) != optional);
+            let is_required =
+                |id: &&ShardId| Some(**id) != optional && !self.unfinished.contains(id);
+            let mut required = self.directory.keys().filter(is_required);
             let absent = required.find(|id| !layouts.contains_key(id));
             absent.map_or(Ok(()), |id| Err(format!("shard {id} is unreachable")))
         };
@@ -216,14 +230,16 @@ impl Command {
             }
             &Phase::Remove { id, accepts_loss } => {
                 require_all_but(Some(id))?;
-                removal::next_step(layouts, &[id], accepts_loss).or_else(|why| {
+                let leaving = [&[id], &self.unfinished[..]].concat();
+                removal::next_step(layouts, &leaving, accepts_loss).or_else(|why| {
                     self.phases[0] = Phase::Reopen(id, why.clone());
                     Ok(Step::Wait(why))
                 })
             }
             Phase::Reopen(id, why) => {
                 require_all_but(Some(*id))?;
-                removal::reopen(layouts, &[*id]).map(Step::Store).ok_or_else(|| why.clone())
+                let leaving = [&[*id], &self.unfinished[..]].concat();
+                removal::reopen(layouts, &leaving).map(Step::Store).ok_or_else(|| why.clone())
             }
             Phase::Cancel => removal::next_cancel_step(layouts),
             Phase::Form(_) => unreachable!("`store shards form` reads the layouts itself"),
