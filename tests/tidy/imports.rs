@@ -62,7 +62,6 @@ pub(super) const ORDER: &[(&str, &[&str])] = &[
     ("server/replica/src/", &["control", "requests"]),
     ("server/tools/src/", &["backup", "inspect"]),
     ("server/src/", &["runtime", "config"]),
-    ("embed/src/", &["replica", "config", "network", "error"]),
     ("lb/src/", &["runtime", "stats", "balancer", "routing", "cluster", "config"]),
     ("web/src/", &["port", "systemd", "dashboard", "admin", "metrics", "health", "node", "auth"]),
     ("client/tools/src/", &["cli", "migration", "transfer"]),
@@ -89,7 +88,7 @@ pub(super) const ORDER: &[(&str, &[&str])] = &[
             "error",
         ],
     ),
-    ("embed/src/", &[]),
+    ("embed/src/", &["replica", "config", "network", "error"]),
 ];
 
 /// The same for the rooms within the large rooms of the request path.
