@@ -99,7 +99,10 @@ impl Command {
         let list = deployment.list();
         let line = format!("form {list:?} (accepts loss: {accepts_loss})");
         let mut operator = Operator::new(list);
-        operator.shards = deployment.directory().into_values().collect();
+        // The operator names the cluster of an unfinished addition again.
+        let directory = deployment.directory();
+        operator.shards =
+            deployment.shards().filter(|it| directory.values().any(|of| of == it)).collect();
         operator.accepts_loss = accepts_loss;
         operator.replaces = deployment.successor.map(|(_, id)| id);
         Command::new(deployment, line, [Phase::Form(operator.into())])
