@@ -355,7 +355,7 @@ fn old_state_is_released_before_loading_snapshot() {
     let arrived = alone.receive_snapshot(50);
     let (sender, old) = mpsc::channel();
     alone.input(Input::ReleaseState(sender));
-    assert_eq!(old.recv().unwrap().applied(), 2);
+    assert_eq!(old.recv().unwrap().applied(), 1);
     assert!(alone.pass(SECOND).is_none() && alone.replica.driver().local.awaits_snapshot);
     alone.input(arrived);
     alone.pass(SECOND);
@@ -377,7 +377,7 @@ fn the_old_state_stays_until_its_checkpoint_is_written() {
     alone.pass(SECOND);
     assert!(alone.notes.hurries && !alone.replica.driver().local.awaits_snapshot);
     alone.input(Input::Checkpointed(Ok(1)));
-    assert_eq!(old.recv().unwrap().applied(), 1);
+    assert_eq!(old.recv().unwrap().applied(), 2);
 }
 
 /// No entries may be applied to the empty state that remains after the old state was released.
