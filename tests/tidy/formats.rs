@@ -30,7 +30,7 @@ fn tokens(code: &str) -> Vec<&str> {
 /// Returns whether a line of code tests for an old format, or writes one. A comparison with
 /// `OLDEST_PEER` as a number counts too, because it distinguishes the formats before it.
 fn names_old_format(line: &str) -> bool {
-    // Most lines need no tokens, which are slow in a debug build.
+    // Tokenizing is slow in a debug build, so skip the lines that contain none of the names.
     if !NAMES.iter().any(|name| line.contains(name)) {
         return false;
     }

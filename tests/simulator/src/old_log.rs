@@ -7,7 +7,7 @@
 //! servers' own checkpoints and snapshots of that state have an old format, too.
 //!
 //! In some runs, the operator at first overlooks one server, which keeps running the old release.
-//! It has no link to any other server, but their attempts to connect reveal its release.
+//! That server links to no other one, but the others learn its release when they dial it.
 //!
 //! These rules are checked:
 //!

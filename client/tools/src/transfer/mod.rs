@@ -13,7 +13,7 @@
 //!
 //! These two functions handle only *plain* items, meaning strings in database 0 whose keys a meta
 //! command can carry. `dump`, `load` and [`redis`] also handle all other items, using transactions.
-//! They share one pipeline, which splits a large item into parts:
+//! All three use one pipeline, which splits a large item into parts:
 //!
 //! 1. The source is read piece by piece: a cluster by `pages`, a Redis server by `redis::pages`,
 //!    and an RDB file by `redis::snapshot`.
