@@ -82,13 +82,6 @@ impl RdbFile {
         self.has_commands
     }
 
-    /// Sets whether a copy is complete without the data that the store cannot hold, such as keys of
-    /// module types and search indexes. The report names them in either case.
-    #[must_use]
-    pub fn skipping_unsupported(self, skips_unsupported: bool) -> Self {
-        RdbFile { skips_unsupported, ..self }
-    }
-
     /// Like [`Source::with_extra_keys`](super::Source::with_extra_keys). Files with the same `name`
     /// count as the same source.
     #[must_use]
@@ -161,7 +154,8 @@ pub(super) struct Loader {
     pub(super) only_db: Option<u8>,
     /// Maps an expiry time in the snapshot to the value that the cluster should store.
     pub(super) map_expiry: fn(u64) -> u64,
-    /// See [`RdbFile::skipping_unsupported`].
+    /// Whether a copy is complete without the data that the store cannot hold, such as keys of
+    /// module types and search indexes. The report names them in either case.
     pub(super) skips_unsupported: bool,
     /// The keys that were skipped when other slots of the same snapshot were loaded.
     pub(super) skipped: Skipped,
