@@ -1,4 +1,4 @@
-//! Runs three replicas on one thread, with the first as the leader.
+//! Runs the replicas on one thread, with the first as the leader.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -18,8 +18,6 @@ use storage::log_file::{LogFile, LogOptions};
 
 use crate::devices::{Memory, Sent};
 
-const SERVERS: u64 = 3;
-
 pub(crate) struct Cluster {
     replicas: Vec<(Replica, Memory)>,
     now: Now,
@@ -28,17 +26,17 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn start(dir: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn start(dir: &Path, servers: u64) -> anyhow::Result<Self> {
         let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
         let (sender, to_lb) = channel();
         let mut replicas = Vec::new();
-        for id in 1..=SERVERS {
+        for id in 1..=servers {
             let (log, _) = LogFile::open(&dir.join(id.to_string()), LogOptions::default(), 0)?;
-            replicas.push((replica(now, NodeId(id)), Memory::new(log, sender.clone())));
+            replicas.push((replica(now, NodeId(id), servers), Memory::new(log, sender.clone())));
         }
         let mut cluster = Cluster { replicas, now, to_lb };
         for (id, (replica, devices)) in (1..).zip(&mut cluster.replicas) {
-            for peer in (1..=SERVERS).filter(|peer| *peer != id) {
+            for peer in (1..=servers).filter(|peer| *peer != id) {
                 let peer = NodeId(peer);
                 let incarnation = None;
                 let link = Input::LinkUp { peer, incarnation, newest: NEWEST, replaces: false };
@@ -80,7 +78,7 @@ impl Cluster {
             if frames.is_empty() {
                 return;
             }
-            let mut reached = [false; SERVERS as usize];
+            let mut reached = vec![false; self.replicas.len()];
             for (from, Sent { to, lane, frame }) in frames {
                 let at = to.0 as usize - 1;
                 let (replica, devices) = &mut self.replicas[at];
@@ -115,6 +113,10 @@ impl Cluster {
                     Turn::Ended(ending) => panic!("a replica ends: {ending:?}"),
                 };
             }
+            if let Some(task) = devices.tasks.pop() {
+                replica.handle_input(now, Input::TaskFinished(task.run()), devices);
+                continue;
+            }
             let Some((persist, commit)) = devices.batch.take() else { return };
             if let WriteOutcome::Synced { mark, took } = devices.log(&persist, commit) {
                 replica.handle_input(now, Input::Synced { mark, took }, devices);
@@ -124,7 +126,7 @@ impl Cluster {
 }
 
 /// A replica of the cluster, before its first entry.
-fn replica(now: Now, id: NodeId) -> Replica {
+fn replica(now: Now, id: NodeId, servers: u64) -> Replica {
     let at = |port: u64| SocketAddr::from(([127, 0, 0, 1], port as u16));
     let info = |id: NodeId| MemberInfo {
         folder: FolderId(id.0.into()),
@@ -134,7 +136,7 @@ fn replica(now: Now, id: NodeId) -> Replica {
         incarnation: None,
         standby: false,
     };
-    let voters = (1..=SERVERS).map(|id| (NodeId(id), encode_raft_info(&info(NodeId(id)))));
+    let voters = (1..=servers).map(|id| (NodeId(id), encode_raft_info(&info(NodeId(id)))));
     let membership = Membership::from_voters(voters);
     let (hard_state, spans, memberships) = Default::default();
     let (entries, commit, floor) = Default::default();

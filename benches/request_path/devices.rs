@@ -50,11 +50,13 @@ pub(crate) struct Memory {
     to_lb: Sender<Bytes>,
     pub(crate) batch: Option<(Persist<Payload>, Index)>,
     pub(crate) sent: VecDeque<Sent>,
+    /// The long transactions that have yet to run.
+    pub(crate) tasks: Vec<Task>,
 }
 
 impl Memory {
     pub(crate) fn new(log: LogFile, to_lb: Sender<Bytes>) -> Self {
-        Memory { log, to_lb, batch: None, sent: VecDeque::new() }
+        Memory { log, to_lb, batch: None, sent: VecDeque::new(), tasks: Vec::new() }
     }
 
     pub(crate) fn log(&mut self, persist: &Persist<Payload>, commit: Index) -> WriteOutcome {
@@ -147,7 +149,7 @@ impl SnapshotStore for Memory {
 
 impl Threads for Memory {
     fn run(&mut self, task: Task) {
-        unreachable!("{task:?}: no transaction is long here");
+        self.tasks.push(task);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Runs the request path from socket to socket, without the kernel, QUIC or encryption.
 //! `benches/run instructions` uses this program to count the instructions per request.
 //!
-//! The client connections, a load balancer's router and three replicas all run the production code
+//! The client connections, a load balancer's router and the replicas all run the production code
 //! on one thread. They exchange the same frames that they would send over real links.
 
 mod balancer;
@@ -9,11 +9,13 @@ mod cluster;
 mod devices;
 mod load;
 
+use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use base::telemetry::commands::ErrorStats;
+use bytes::Buf;
 use clap::Parser;
 use frontend::connection::Step;
 use frontend::handler::{Delivery, Handler};
@@ -23,128 +25,149 @@ use replica::control::Input;
 
 use balancer::Balancer;
 use cluster::Cluster;
-use load::{KEYS, Load};
+use load::{Load, Numbers};
 
-const CONNECTIONS: usize = 50;
-
-/// As in a node.
+/// The allocator that nodes use.
 #[global_allocator]
 static ALLOCATOR: allocator::MiMalloc = allocator::MiMalloc;
 
 #[derive(Parser)]
 struct Options {
-    /// SET, GET and INCR go through the load balancer; memcached's set and get go to the leader
-    #[arg(value_parser = ["SET", "GET", "INCR", "set", "get"])]
-    command: String,
-    /// The requests that a connection sends at once
+    /// The number of servers. If there are several, Redis's commands pass through a load balancer
+    #[arg(long)]
+    servers: u64,
+    /// Send the request in memcached's protocol. The preparation is always in Redis's
+    #[arg(long)]
+    memcached: bool,
+    /// The number of connections
+    #[arg(long)]
+    connections: usize,
+    /// The number of requests that a connection sends at once
+    #[arg(long)]
     pipeline: usize,
-    /// The length of a value
-    value_bytes: usize,
-    /// The requests that are measured
-    requests: usize,
-    /// An empty folder for the log-files
+    /// The number of times that each connection sends a pipeline, before and while it is measured
+    #[arg(long, num_args = 2, value_names = ["WARM_UP", "MEASURED"])]
+    rounds: Vec<usize>,
+    /// Replace __rand_int__ with random numbers below this bound, instead of counting up from 0
+    #[arg(long)]
+    keys: Option<u64>,
+    /// A directory with the encoded commands that prepare the data, in the file `preparation`, and
+    /// with the measured request, in `request`. The log-files are written there too
     dir: PathBuf,
 }
 
 fn main() -> anyhow::Result<()> {
     let options = Options::parse();
-    match &options.command[..] {
-        "set" | "get" => play(Protocol::Memcached, "set", &options),
-        "INCR" => play(Protocol::Resp, "INCR", &options),
-        _ => play(Protocol::Resp, "SET", &options),
-    }
-}
+    let cluster = Cluster::start(&options.dir, options.servers)?;
+    let has_balancer = options.servers > 1 && !options.memcached;
+    let balancer = has_balancer.then(|| Balancer::new(cluster.now()));
+    let mut world = World { errors: ErrorStats::default(), cluster, balancer, clients: Vec::new() };
 
-/// Stores most keys by the command `fill`, then sends the load.
-fn play(protocol: Protocol, fill: &str, options: &Options) -> anyhow::Result<()> {
-    let cluster = Cluster::start(&options.dir)?;
-    let balancer = (protocol == Protocol::Resp).then(|| Balancer::new(cluster.now()));
-    let address = SocketAddr::from(([127, 0, 0, 1], 1));
-    let connect = |_| {
-        (Handler::new(protocol, ClientAddress::Tcp(address), PortConfig::default()), Arc::default())
-    };
-    let mut world = World {
-        protocol,
-        errors: ErrorStats::default(),
-        cluster,
-        balancer,
-        clients: (0..CONNECTIONS).map(connect).collect(),
-    };
-    world.send(Load::new(fill, options.value_bytes), options.pipeline, 2 * KEYS);
-    world.measured(options);
+    world.connect(Protocol::Resp, 1);
+    let preparation = fs::read(options.dir.join("preparation"))?;
+    for piece in preparation.chunks(64 * 1024) {
+        world.send(&mut Load::new(piece.to_vec(), Numbers::Sequential), 1, 1);
+    }
+
+    let protocol = if options.memcached { Protocol::Memcached } else { Protocol::Resp };
+    world.connect(protocol, options.connections);
+    let numbers = options.keys.map_or(Numbers::Sequential, Numbers::Random);
+    let mut load = Load::new(fs::read(options.dir.join("request"))?, numbers);
+    world.send(&mut load, options.pipeline, options.rounds[0]);
+    world.measured(&mut load, &options);
     // Freeing the items would be counted, too.
     let _kept = std::mem::ManuallyDrop::new(world);
     Ok(())
 }
 
-/// Where a batch returns.
+/// Holds a client's finished batch.
 #[derive(Default)]
 struct Origin(Mutex<Option<FinishedBatch>>);
 
 impl BatchOrigin for Origin {
     fn finish(&self, finished: FinishedBatch) {
-        *self.0.lock().expect("no panic") = Some(finished);
+        *self.0.lock().expect("no thread has panicked") = Some(finished);
     }
+}
+
+struct Client {
+    protocol: Protocol,
+    handler: Handler,
+    origin: Arc<Origin>,
 }
 
 struct World {
-    protocol: Protocol,
     errors: ErrorStats,
     cluster: Cluster,
     balancer: Option<Balancer>,
-    clients: Vec<(Handler, Arc<Origin>)>,
+    clients: Vec<Client>,
 }
 
 impl World {
-    /// Valgrind counts from the function of this name on.
-    #[inline(never)]
-    fn measured(&mut self, options: &Options) {
-        self.send(
-            Load::new(&options.command, options.value_bytes),
-            options.pipeline,
-            options.requests,
-        );
+    /// Replaces the clients with `count` new ones.
+    fn connect(&mut self, protocol: Protocol, count: usize) {
+        let address = ClientAddress::Tcp(SocketAddr::from(([127, 0, 0, 1], 1)));
+        let connect = |_| {
+            let handler = Handler::new(protocol, address, PortConfig::default());
+            Client { protocol, handler, origin: Arc::default() }
+        };
+        self.clients = (0..count).map(connect).collect();
     }
 
-    /// In each round, all connections send a pipeline, and get its replies.
-    fn send(&mut self, mut load: Load, pipeline: usize, requests: usize) {
-        for _ in 0..requests.div_ceil(CONNECTIONS * pipeline) {
-            for (handler, _) in &mut self.clients {
+    /// Valgrind starts counting at the function with this name.
+    #[inline(never)]
+    fn measured(&mut self, load: &mut Load, options: &Options) {
+        self.send(load, options.pipeline, options.rounds[1]);
+    }
+
+    /// In each round, all connections send a pipeline and wait for its replies.
+    fn send(&mut self, load: &mut Load, pipeline: usize, rounds: usize) {
+        for _ in 0..rounds {
+            for client in 0..self.clients.len() {
+                let handler = &mut self.clients[client].handler;
                 let bytes = load.write(pipeline, handler.connection_mut().input_buffer());
                 handler.handle_input(self.cluster.now(), bytes);
+                self.poll(client);
             }
-            let mut answered = self.poll_connections();
-            while answered < CONNECTIONS * pipeline {
+            while self.clients.iter().any(|client| client.handler.is_batch_in_flight()) {
                 match &mut self.balancer {
                     Some(balancer) => balancer.run(&mut self.cluster),
                     None => self.cluster.run(),
                 }
-                answered += self.poll_connections();
+                (0..self.clients.len()).for_each(|client| self.collect(client));
             }
         }
     }
 
-    /// Returns the number of requests that have got their replies.
-    fn poll_connections(&mut self) -> usize {
+    /// Passes a client's batch back to its handler, if it has finished.
+    fn collect(&mut self, client: usize) {
+        let Client { protocol, handler, origin } = &mut self.clients[client];
+        let finished = origin.0.lock().expect("no thread has panicked").take();
+        let Some(mut finished) = finished else { return };
+        let refusals = protocol.inspect(&finished.out, &finished.requests, &self.errors);
+        let is_error = finished.out.chunk().starts_with(b"-");
+        assert!(finished.complete && refusals == 0 && !is_error, "{:?}", finished.out);
+        finished.out.clear();
+        handler.handle_finished(self.cluster.now(), finished, Delivery::Written);
+        self.poll(client);
+    }
+
+    /// Submits a client's next batch, if it has one.
+    fn poll(&mut self, client: usize) {
         let now = self.cluster.now();
-        let mut answered = 0;
-        for (handler, origin) in &mut self.clients {
-            if let Some(mut finished) = origin.0.lock().expect("no panic").take() {
-                let refusals =
-                    self.protocol.inspect(&finished.out, &finished.requests, &self.errors);
-                assert!(finished.complete && refusals == 0, "{:?}", finished.out);
-                answered += finished.requests.len();
-                finished.out.clear();
-                handler.handle_finished(now, finished, Delivery::Written);
-            }
-            if let Step::Call(_) = handler.poll(now) {
-                let batch = handler.take_batch(now, origin.clone());
-                match &mut self.balancer {
-                    Some(balancer) => balancer.call(now, batch),
-                    None => self.cluster.tell_leader(Input::Client(batch)),
-                }
+        let Client { handler, origin, .. } = &mut self.clients[client];
+        loop {
+            match handler.poll(now) {
+                Step::Wait => return,
+                Step::Decode => handler.decode(),
+                Step::Call(_) => break,
+                step => unreachable!("the benchmark's loads never need {step:?}"),
             }
         }
-        answered
+        let batch = handler.take_batch(now, origin.clone());
+        match &mut self.balancer {
+            Some(balancer) => balancer.call(now, batch),
+            None => self.cluster.tell_leader(Input::Client(batch)),
+        }
     }
 }
