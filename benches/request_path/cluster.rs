@@ -13,7 +13,7 @@ use model::version::NEWEST;
 use raft::{Config, Membership, NodeId, RestoredState, SnapshotMeta};
 use replica::control::{Input, Replica, Settings, StartupFiles, Turn, WriteOutcome};
 use replica::requests::{Driver, Node, Now, ProcessInfo, encode_raft_info};
-use state::keystore::{Keystore, KeystoreLimits};
+use state::keystore::{HistoryPolicy, Keystore, KeystoreLimits};
 use storage::log_file::{LogFile, LogOptions};
 
 use crate::devices::{Memory, Sent};
@@ -153,7 +153,14 @@ fn replica(now: Now, id: NodeId, servers: u64) -> Replica {
         newest: NEWEST,
     };
     let node = Node::new(now.mono_us, Config::new(id, id.0), restored);
-    let driver = Driver::new(node, Keystore::new(KeystoreLimits::default()), facts);
+    let mut keystore = Keystore::new(KeystoreLimits::default());
+    keystore.set_history_policy(HistoryPolicy {
+        has_explicit_size: false,
+        records_watches_since: NEWEST,
+    });
+    let mut driver = Driver::new(node, keystore, facts);
+    // Under valgrind, scripts would be throttled for their running time.
+    driver.limit_scripts_by_steps();
     let settings = Settings {
         dead_after: Duration::ZERO,
         checkpoint_after_bytes: u64::MAX,

@@ -9,10 +9,10 @@ mod cluster;
 mod devices;
 mod load;
 
-use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::{fs, io};
 
 use base::telemetry::commands::ErrorStats;
 use bytes::Buf;
@@ -74,7 +74,11 @@ fn main() -> anyhow::Result<()> {
     let numbers = options.keys.map_or(Numbers::Sequential, Numbers::Random);
     let mut load = Load::new(fs::read(options.dir.join("request"))?, numbers);
     world.send(&mut load, options.pipeline, options.rounds[0]);
-    world.measured(&mut load, &options);
+
+    // Wait while the caller turns on valgrind's counting, which would slow down the preparation.
+    println!("ready");
+    io::stdin().read_line(&mut String::new())?;
+    world.send(&mut load, options.pipeline, options.rounds[1]);
     // Freeing the items would be counted, too.
     let _kept = std::mem::ManuallyDrop::new(world);
     Ok(())
@@ -112,12 +116,6 @@ impl World {
             Client { protocol, handler, origin: Arc::default() }
         };
         self.clients = (0..count).map(connect).collect();
-    }
-
-    /// Valgrind starts counting at the function with this name.
-    #[inline(never)]
-    fn measured(&mut self, load: &mut Load, options: &Options) {
-        self.send(load, options.pipeline, options.rounds[1]);
     }
 
     /// In each round, all connections send a pipeline and wait for its replies.

@@ -244,6 +244,12 @@ impl Driver {
     pub fn last_work(&self) -> Work {
         self.last_work
     }
+
+    /// Limits scripts by their steps instead of their time, so that runs are repeatable.
+    pub fn limit_scripts_by_steps(&mut self) {
+        self.executor.scripts.use_step_clock();
+        self.writes.long.counts_steps = true;
+    }
 }
 
 /// Hooks for tests and the simulator.
@@ -257,12 +263,6 @@ impl Driver {
     /// Sets the thresholds above which a transaction counts as long.
     pub fn set_thresholds(&mut self, thresholds: super::transactions::Thresholds) {
         self.executor.thresholds = thresholds;
-    }
-
-    /// Limits scripts by their steps instead of their time, so that runs are repeatable.
-    pub fn limit_scripts_by_steps(&mut self) {
-        self.executor.scripts.use_step_clock();
-        self.writes.long.counts_steps = true;
     }
 
     /// Returns the total size of the batches that are waiting for a leader.
