@@ -12,6 +12,7 @@ pub(super) mod export;
 pub(super) mod rules;
 pub(super) mod saved_usages;
 pub(super) mod series;
+mod store;
 mod unreported;
 mod write;
 

@@ -75,11 +75,16 @@ pub(crate) trait WriteTarget {
     /// Publishes a message. No item is changed.
     fn publish(&mut self, _: Audience, _channel: &[u8], _payload: &[u8]) {}
 
-    /// Tries to record splices for later instead of applying them. `head` is the metadata of the
-    /// resulting item. Returns `false` if the splices must be applied now.
-    fn defer(&mut self, _head: ItemView<'_>, _: Splices<'_>) -> bool {
-        false
-    }
+    /// Tries to apply splices to an item's own tree without replacing the item. `head` is the
+    /// metadata of the result. The splices come with the buffer that [`Tree::apply_from`] may share.
+    /// Returns `false` if nothing was changed.
+    fn try_splice(
+        &mut self,
+        event: Option<EventKind>,
+        hash: u64,
+        head: ItemView<'_>,
+        splices: (Splices<'_>, Option<&Bytes>),
+    ) -> bool;
 
     /// Returns the tree of the item that `splices` are about to change. If possible, the tree is
     /// moved out of the item so that it can be modified in place.
@@ -262,15 +267,17 @@ pub(crate) trait WriteTarget {
         let HashedKey { db, key, hash } = at;
         let cas = self.take_token(context, token);
         let head = ItemView { db, key, item_type, flags, cas, deadline_ms, ..ItemView::default() };
+        let event = is_last.then_some(EventKind::Set);
+        let owner = context.owner.as_ref();
         let mut tree = match base {
             Base::Empty => Tree::default(),
             Base::Own if item_type == ItemType::String => self.take_or_build_tree(at, splices),
-            Base::Own if is_last && self.defer(head, splices) => return,
+            Base::Own if self.try_splice(event, hash, head, (splices, owner)) => return,
             Base::Own => self.take_tree(at, splices).unwrap_or_default(),
             Base::Held(number) => context.held.get_mut(number).map_or_default(std::mem::take),
         };
-        self.edit_tree(&mut tree, splices, context.owner.as_ref());
-        self.store_tree(is_last.then_some(EventKind::Set), hash, head, &tree);
+        self.edit_tree(&mut tree, splices, owner);
+        self.store_tree(event, hash, head, &tree);
     }
 
     /// Applies splices to a tree. See [`Tree::apply_from`].

@@ -1,13 +1,15 @@
 //! Changes individual items in the table and keeps the sums and indexes consistent with them.
 //!
-//! This is the storage side of [`WriteTarget`], whose rules are in `rules.rs`. The *sums* are
-//! running totals of the live items' count, memory and content hashes. A *dead* item has expired or
-//! been flushed, and stays in the table until the background sweep frees it.
+//! This is the storage side of [`WriteTarget`], whose rules are in `rules.rs`. Items are stored by
+//! `store.rs`. The *sums* are running totals of the live items' count, memory and content hashes. A
+//! *dead* item has expired or been flushed, and stays in the table until the background sweep frees
+//! it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use collections::{DetachedNodes, Splices, Tree};
 use model::item::{Db, EventKind, ItemView, Stamp, step_of};
 use model::message::Audience;
@@ -19,10 +21,8 @@ use model::transaction::{Edit, Effect, Swap};
 use super::Dataset;
 use super::rules::{EditContext, WriteTarget, splice_work_bytes};
 use crate::keystore::feeds::notifications::{event_of, notify_change};
-use crate::keystore::indexes::Replaced;
 use crate::keystore::items::{
-    BYTES_PER_SLOT, DatabaseId, Due, HashedKey, Item, ItemFields, ItemLocation, ItemRef, NewItem,
-    Sum, Usage, supplied_bytes,
+    BYTES_PER_SLOT, DatabaseId, Due, HashedKey, Item, ItemLocation, ItemRef, Sum,
 };
 
 /// The amount that one change takes from the work budget of the current turn of the server's loop.
@@ -72,6 +72,17 @@ impl WriteTarget for Dataset {
         self.keyspace.table.get(at.hash, at.key)
     }
 
+    #[inline(always)]
+    fn try_splice(
+        &mut self,
+        event: Option<EventKind>,
+        hash: u64,
+        head: ItemView<'_>,
+        splices: (Splices<'_>, Option<&Bytes>),
+    ) -> bool {
+        self.splice_in_place(event, hash, head, splices)
+    }
+
     fn take_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Option<Tree> {
         let table = &mut self.keyspace.table;
         let place = table.locate(at.hash, at.key)?;
@@ -79,7 +90,7 @@ impl WriteTarget for Dataset {
         // Move the tree out only if neither the history nor a snapshot needs the old version.
         if self.feeds.history.needs_version(table.at(place)) {
             self.feeds.history.versions.set_pending_splices(splices);
-        } else if let Some(item) = table.boxed_mut(place) {
+        } else if let Some(item) = table.boxed_mut(place, table.databases.id(at.db)) {
             return item.take_tree();
         }
         table.at(place).tree().cloned()
@@ -110,6 +121,7 @@ impl WriteTarget for Dataset {
         self.budget.extend(2 * bytes / BYTES_PER_SLOT);
     }
 
+    #[inline(always)]
     fn store(
         &mut self,
         event: Option<EventKind>,
@@ -117,120 +129,11 @@ impl WriteTarget for Dataset {
         item: ItemView<'_>,
         value: NewValue<'_>,
     ) {
-        let ItemView { db, key, deadline_ms, .. } = item;
-        let event = match self.keyspace.layout {
-            None => event,
-            Some(_) => self.note_change(db, hash, key).then_some(event).flatten(),
-        };
-        let database = self.keyspace.table.databases.id(db);
-        let head = ItemFields { item, database, index: self.keyspace.position.applied };
-        let place = self.keyspace.table.locate(hash, key);
-        let old = place.map_or_default(|place| self.before_replacing(place, deadline_ms));
-        let stamp = self.keyspace.position.stamp();
-        let usage = old.usage.after_use(self.keyspace.now_ms(), false);
-        let Dataset { keyspace, indexes, feeds, sweeper, scratch, budget, .. } = self;
-        let table = &mut keyspace.table;
-
-        // Try to overwrite the old item in place. That requires a value that does not build on the
-        // old one, and an old item that neither the history nor a snapshot needs.
-        let is_whole = matches!(value, NewValue::Whole(_) | NewValue::Number(_));
-        let overwritten = place.filter(|place| {
-            let overwrite = |item: &mut Item| {
-                item.overwrite(
-                    &head.with_value(supplied_bytes(value, &mut itoa::Buffer::new())),
-                    usage,
-                )
-            };
-            is_whole && !old.must_keep_version && table.boxed_mut(*place).is_some_and(overwrite)
-        });
-
-        // Otherwise build a new item. In both cases, `item` is the result of the write.
-        let previous = place.map(|place| table.at(place));
-        let new = overwritten
-            .is_none()
-            .then(|| scratch.build_replacement(previous, (&head, usage), value));
-        let item =
-            new.as_ref().map(NewItem::borrowed).or(previous).expect("new or overwritten item");
-
-        // If an old item is about to be replaced, save its version for the history if needed, and
-        // count its memory if a snapshot keeps it alive.
-        if let Some((place, previous)) = place.zip(previous).filter(|_| new.is_some()) {
-            if old.must_keep_version {
-                let next = event.is_some().then_some(item);
-                budget.extend(
-                    feeds.history.keep_version(previous, next, head.item.cas) / BYTES_PER_SLOT,
-                );
-            }
-            if table.is_shared(place) {
-                sweeper.count_retained(previous);
-            }
-        }
-
-        // Update the indexes and the history, then the table, and finally the sums.
-        indexes.stored(hash, item, &head.item, old.indexed);
-        if let Some(kind) = event {
-            let new = if let NewValue::Whole(it) = value {
-                head.with_value(it).item
-            } else {
-                item.view_in(db)
-            };
-            feeds.history.record_store((kind, new), stamp, old.was_visible);
-        }
-        let sum = Sum::of(item);
-        if let Some(new) = new {
-            table.put((hash, place), new, &mut sweeper.garbage);
-        }
-        match place {
-            Some(_) => self.subtract_from_sums(
-                database,
-                Due { ms: old.indexed.deadline_ms, hash },
-                old.sum,
-            ),
-            None => _ = self.indexes.keys.add(db, key),
-        }
-        self.add_to_sums(database, Due { ms: deadline_ms, hash }, sum);
+        self.store_item(event, hash, item, value);
     }
-}
-
-/// What a write needs to know about the item that it replaces. The default value means that there
-/// was no item.
-#[derive(Default)]
-struct Previous {
-    indexed: Replaced,
-    /// The old item's contribution to the sums, if it was alive.
-    sum: Option<Sum>,
-    usage: Usage,
-    /// Whether clients could see the old item. This matters only if the new item has already
-    /// expired.
-    was_visible: bool,
-    /// Whether the history must keep the old item's version.
-    must_keep_version: bool,
 }
 
 impl Dataset {
-    /// Gathers information about the item at `place` before it is replaced by an item with the
-    /// deadline `deadline_ms`.
-    #[inline(always)]
-    fn before_replacing(&mut self, place: ItemLocation, deadline_ms: u64) -> Previous {
-        let item = self.keyspace.table.at(place);
-        let alive = &self.keyspace.position.alive;
-        let sum = Sum::of(item);
-        let was_alive = alive.is_counted(item);
-        if let Some(digest) = &mut self.sweeper.digest {
-            digest.on_item_removed(item, sum);
-        }
-        Previous {
-            indexed: Replaced {
-                deadline_ms: item.deadline_ms(),
-                had_tree: item.totals().is_some(),
-            },
-            sum: was_alive.then_some(sum),
-            usage: if was_alive { item.usage.get() } else { Usage::UNKNOWN },
-            was_visible: deadline_ms != 0 && self.keyspace.is_visible(item),
-            must_keep_version: self.feeds.history.needs_version(item),
-        }
-    }
-
     #[inline(always)]
     pub(crate) fn apply_effect(
         &mut self,
@@ -294,7 +197,7 @@ impl Dataset {
     /// Reports a change of `key` to the export, if there is one. Returns whether clients can
     /// observe the change, which is false for a key in a slot that this shard does not hold.
     #[inline(never)]
-    fn note_change(&mut self, db: Db, hash: u64, key: &[u8]) -> bool {
+    pub(super) fn note_change(&mut self, db: Db, hash: u64, key: &[u8]) -> bool {
         if let Some(export) = &mut self.export {
             export.note_change(db, hash, key);
         }
@@ -342,7 +245,7 @@ impl Dataset {
     /// Subtracts an item that is being removed or replaced from the sums. `sum` is `None` for a
     /// dead item.
     #[inline(always)]
-    fn subtract_from_sums(&mut self, db: DatabaseId, due: Due, sum: Option<Sum>) {
+    pub(super) fn subtract_from_sums(&mut self, db: DatabaseId, due: Due, sum: Option<Sum>) {
         let Some(sum) = sum else {
             self.sweeper.dead_items = self.sweeper.dead_items.saturating_sub(1);
             self.sweeper.reclaimed.items += 1;

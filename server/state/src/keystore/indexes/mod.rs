@@ -10,7 +10,7 @@ pub(super) mod removals;
 mod script_cache;
 
 use model::commands::draft::LastSeenTimes;
-use model::item::{ItemView, SCRIPTS_DB};
+use model::item::{ItemType, ItemView, SCRIPTS_DB};
 
 use crate::keystore::items::{DatabaseId, ItemRef};
 use deadlines::Deadlines;
@@ -49,9 +49,9 @@ pub(crate) struct Indexes {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Replaced {
     pub(crate) deadline_ms: u64,
-    /// Whether the item was a collection stored as a tree. If so, `expiring_fields` must be updated
-    /// even if the new item has no tree.
-    pub(crate) had_tree: bool,
+    /// Whether the item was a hash. If so, `expiring_fields` must be updated even if the new item
+    /// has another type.
+    pub(crate) was_hash: bool,
 }
 
 impl Indexes {
@@ -69,7 +69,7 @@ impl Indexes {
         self.locks.stored(item);
         self.longest.stored(head.item_type, hash, item);
         self.deadlines.change(hash, old.deadline_ms, head.deadline_ms);
-        if old.had_tree || item.tree().is_some() {
+        if old.was_hash || head.item_type == ItemType::Hash {
             self.expiring_fields.stored(hash, item);
         }
         if head.db == SCRIPTS_DB {

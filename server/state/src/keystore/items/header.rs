@@ -123,14 +123,14 @@ impl<'a> ItemFields<'a> {
 }
 
 /// The encoded header of a new item, which precedes the key.
-pub(super) struct Header {
+pub(crate) struct Header {
     pub(super) deadline: u32,
     bytes: [u8; Layout::MAX_HEADER_BYTES],
-    pub(super) length: usize,
+    pub(crate) length: usize,
 }
 
 impl Header {
-    pub(super) fn of(ItemFields { item, database, index, .. }: &ItemFields<'_>) -> Self {
+    pub(crate) fn of(ItemFields { item, database, index, .. }: &ItemFields<'_>) -> Self {
         let bytes = [0; Layout::MAX_HEADER_BYTES];
         let length = Layout::INDEX_AT;
         let mut header = Header { deadline: 0, bytes, length };
@@ -190,6 +190,22 @@ impl Header {
 
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes[..self.length]
+    }
+
+    /// Returns the length of an item with this header and the key and value of `item`.
+    #[inline(always)]
+    pub(super) fn item_bytes(&self, item: &ItemView<'_>) -> usize {
+        self.length + item.key.len() + item.value.len()
+    }
+
+    /// Fills `out`, which must have [that length](Header::item_bytes), with such an item.
+    #[inline(always)]
+    pub(super) fn write_item(&self, item: &ItemView<'_>, out: &mut [u8]) {
+        let (header, rest) = out.split_at_mut(self.length);
+        let (key, value) = rest.split_at_mut(item.key.len());
+        header.copy_from_slice(self.bytes());
+        key.copy_from_slice(item.key);
+        value.copy_from_slice(item.value);
     }
 }
 

@@ -90,9 +90,7 @@ impl Item {
     pub(crate) fn overwrite(&mut self, new: &ItemFields<'_>, usage: Usage) -> bool {
         let header = Header::of(new);
         let item = &new.item;
-        if self.0.slice.len() != header.length + item.key.len() + item.value.len()
-            || self.tree().is_some()
-        {
+        if self.0.slice.len() != header.item_bytes(item) || self.tree().is_some() {
             return false;
         }
         self.0.with_arc_mut(|old| {
@@ -103,14 +101,35 @@ impl Item {
             if let Some(tree) = item.tree {
                 local.set_tree(tree);
             }
-            // Rewrite the key too, because the header may have a different length now.
-            let (start, rest) = old.slice_mut().split_at_mut(header.length);
-            let (key, value) = rest.split_at_mut(item.key.len());
-            start.copy_from_slice(header.bytes());
-            key.copy_from_slice(item.key);
-            value.copy_from_slice(item.value);
+            header.write_item(item, old.slice_mut());
             true
         })
+    }
+
+    /// Changes the item's tree with `edit`, and replaces the item's header with one of the same
+    /// length.
+    ///
+    /// # Panics
+    /// Panics if the item is shared or has no tree.
+    #[inline]
+    pub(crate) fn edit_tree(
+        &mut self,
+        header: &Header,
+        usage: Usage,
+        edit: impl FnOnce(&mut Tree),
+    ) {
+        self.0.with_arc_mut(|item| {
+            let item = Arc::get_mut(item).expect("the item is not shared");
+            let local = item.header_mut();
+            local.usage.set(usage);
+            local.deadline = header.deadline;
+            let tree = local.tree.as_deref_mut().expect("the item has a tree");
+            edit(tree);
+            let totals = tree.totals().encode();
+            let bytes = item.slice_mut();
+            bytes[..header.length].copy_from_slice(header.bytes());
+            *bytes.last_chunk_mut().expect("the value is the tree's totals") = totals;
+        });
     }
 
     /// Returns whether something else, such as a reply, shares the item.
@@ -198,7 +217,7 @@ impl Scratch {
     ) -> NewItem<'_> {
         let header = Header::of(head);
         let item = &head.item;
-        let length = header.length + item.key.len() + item.value.len() + more.len();
+        let length = header.item_bytes(item) + more.len();
         let mut large = Vec::new();
         let bytes = if length > SCRATCH_BYTES { &mut large } else { &mut self.bytes };
         bytes.clear();

@@ -96,7 +96,7 @@ impl<'a> ItemRef<'a> {
     #[inline(always)]
     pub(crate) fn memory_bytes(self) -> u64 {
         match self.totals() {
-            None => item_bytes(self.bytes.len() - self.key_offset_and_len().0, self.step_ms() != 0),
+            None => item_bytes(self.bytes.len() - self.header_bytes(), self.step_ms() != 0),
             Some(totals) => self.memory_bytes_with(totals),
         }
     }
@@ -114,7 +114,7 @@ impl<'a> ItemRef<'a> {
     /// Returns the memory of the item's allocation, excluding its tree.
     #[inline(always)]
     pub(crate) fn head_bytes(self) -> u64 {
-        ITEM_OVERHEAD_BYTES + (self.bytes.len() - self.key_offset_and_len().0) as u64
+        ITEM_OVERHEAD_BYTES + (self.bytes.len() - self.header_bytes()) as u64
     }
 
     /// Returns the item's contribution to the keystore's contents hash.
@@ -136,6 +136,12 @@ impl<'a> ItemRef<'a> {
             0 => (at + Layout::EXTENSION_BYTES, long_key_bytes(&self.bytes[at..])),
             length => (at, length.into()),
         }
+    }
+
+    /// Returns the length of the item's header, which precedes its key.
+    #[inline(always)]
+    pub(crate) fn header_bytes(self) -> usize {
+        self.key_offset_and_len().0
     }
 
     #[inline(always)]
@@ -207,7 +213,7 @@ impl<'a> ItemRef<'a> {
 
     /// Returns the bytes that follow the item's key.
     #[inline]
-    pub(super) fn inline_value(self) -> &'a [u8] {
+    pub(crate) fn inline_value(self) -> &'a [u8] {
         let (at, length) = self.key_offset_and_len();
         &self.bytes[at + length..]
     }

@@ -26,7 +26,7 @@ pub use databases::Databases;
 pub(super) use databases::{DatabaseId, PerDatabase};
 pub(super) use due::Due;
 pub use hash::KeyHasher;
-pub(super) use header::ItemFields;
+pub(super) use header::{Header, ItemFields};
 pub(super) use item::{Item, NewItem, Scratch, supplied_bytes};
 pub(super) use item_ref::ItemRef;
 pub(super) use keyspace::Keyspace;

@@ -27,11 +27,13 @@ use triomphe::Arc;
 
 use super::budget::{BYTES_PER_SLOT, Garbage};
 use super::hash::KeyHasher;
+use super::header::ItemFields;
 use super::item::{Item, NewItem};
 use super::item_ref::ItemRef;
 use super::placement::{SUBTABLES_PER_PARTITION, hash_in_db, partition_subtable_of};
 use super::slabs::{Handle, Slabs};
 use super::subtables::Subtables;
+use super::usage::Usage;
 
 /// One partition of the table. A clone shares all memory with the original and does not see later
 /// writes.
@@ -121,8 +123,13 @@ impl Partition {
         hash: u64,
         matches: impl Fn(ItemRef<'_>) -> bool,
     ) -> Option<(Handle, ItemRef<'_>)> {
-        let handles = self.0.subtable(hash)?.iter_hash(hash);
-        handles.map(|handle| (*handle, self.at(*handle))).find(|(_, item)| matches(*item))
+        for handle in self.0.subtable(hash)?.iter_hash(hash) {
+            let item = self.at(*handle);
+            if matches(item) {
+                return Some((*handle, item));
+            }
+        }
+        None
     }
 
     /// Returns the slot that probably holds the key with this hash, without comparing keys.
@@ -171,6 +178,21 @@ impl Partition {
     #[inline]
     pub(super) fn boxed_mut(&mut self, handle: Handle) -> Option<&mut Item> {
         handle.is_boxed().then(|| self.parts_mut().slabs_mut(handle)?.boxed_mut(handle))?
+    }
+
+    /// See [`Slabs::overwrite`]. Also returns `None` if the slot is frozen, or for a small item
+    /// while the partition has unmerged slots, because a write must then help to merge them.
+    #[inline(always)]
+    pub(super) fn overwrite(
+        &mut self,
+        handle: Handle,
+        new: &ItemFields<'_>,
+        usage: Usage,
+    ) -> Option<ItemRef<'_>> {
+        if !handle.is_boxed() && self.has_unmerged() {
+            return None;
+        }
+        self.parts_mut().slabs_mut(handle)?.overwrite(handle, new, usage)
     }
 
     /// Inserts an item. The key must not exist yet.

@@ -20,9 +20,10 @@
 //! Large items and items whose value is a tree are *boxed*: they have their own allocations, which
 //! one additional slab references.
 
+use super::header::{Header, ItemFields};
 use super::item::{Item, NewItem};
 use super::item_ref::ItemRef;
-use super::usage::UsageCell;
+use super::usage::{Usage, UsageCell};
 
 /// The size of the largest slot. A read copies a value that is in a slab, but shares a boxed one.
 const MAX_SLOT_BYTES: usize = 4096;
@@ -94,7 +95,13 @@ pub(super) fn fits_in_slab(item: ItemRef<'_>) -> bool {
 /// Returns the space that an item needs in a slot, including the slot's first byte.
 #[inline]
 fn needed_bytes(item: ItemRef<'_>) -> usize {
-    1 + if item.deadline == 0 { 0 } else { size_of::<u32>() } + item.bytes.len()
+    prefix_bytes(item.deadline) + item.bytes.len()
+}
+
+/// Returns the number of bytes that precede an item with this deadline in its slot.
+#[inline(always)]
+fn prefix_bytes(deadline: u32) -> usize {
+    1 + if deadline == 0 { 0 } else { size_of::<u32>() }
 }
 
 /// Returns the size class for an item of `bytes` bytes, and the slot size of that class. Slot sizes
@@ -249,6 +256,30 @@ impl Slabs {
         });
         self.numbers[class] = number as u8 + 1;
         number
+    }
+
+    /// Overwrites the item in the slot `handle` without building the new one first. Returns the new
+    /// item, or `None` if it does not fit into the old one's memory or a reply shares that memory.
+    #[inline(always)]
+    pub(super) fn overwrite(
+        &mut self,
+        handle: Handle,
+        new: &ItemFields<'_>,
+        usage: Usage,
+    ) -> Option<ItemRef<'_>> {
+        let Some(slab) = self.small.get_mut(handle.slab()) else {
+            let item = &mut self.boxed[handle.position()];
+            return item.overwrite(new, usage).then(|| item.borrowed());
+        };
+        let header = Header::of(new);
+        let length = header.item_bytes(&new.item);
+        let fits = class_of(prefix_bytes(header.deadline) + length).1 == slab.slot_bytes();
+        (fits && new.item.tree.is_none()).then(|| {
+            let (bytes, cell) = slab.prepare(handle.position(), header.deadline, length);
+            header.write_item(&new.item, bytes);
+            cell.set(usage);
+            ItemRef { deadline: header.deadline, bytes, usage: cell, owner: None }
+        })
     }
 
     /// Overwrites the slot `handle` with `new`. Returns the old item if it was boxed.
@@ -442,18 +473,31 @@ impl Slab {
         ItemRef { deadline, bytes, usage: &self.usages[position], owner: None }
     }
 
-    #[inline]
-    fn write(&mut self, position: usize, item: ItemRef<'_>) {
+    /// Prepares the slot at `position` for an item of `length` bytes. Returns the space for those
+    /// bytes, and the item's usage.
+    #[inline(always)]
+    fn prepare(
+        &mut self,
+        position: usize,
+        deadline: u32,
+        length: usize,
+    ) -> (&mut [u8], &UsageCell) {
         let (page, at) = self.locate(position);
         let slot_bytes = self.slot_bytes();
         let slot = &mut self.pages.get_mut(page).unwrap_or(&mut self.tail)[at..at + slot_bytes];
-        let end = needed_bytes(item);
-        slot[0] = ((slot_bytes - end) as u8) << 1 | u8::from(item.deadline != 0);
-        if item.deadline != 0 {
-            slot[1..5].copy_from_slice(&item.deadline.to_le_bytes());
+        let end = prefix_bytes(deadline) + length;
+        slot[0] = ((slot_bytes - end) as u8) << 1 | u8::from(deadline != 0);
+        if deadline != 0 {
+            slot[1..5].copy_from_slice(&deadline.to_le_bytes());
         }
-        slot[end - item.bytes.len()..end].copy_from_slice(item.bytes);
-        self.usages[position].set(item.usage.get());
+        (&mut slot[end - length..end], &self.usages[position])
+    }
+
+    #[inline]
+    fn write(&mut self, position: usize, item: ItemRef<'_>) {
+        let (bytes, usage) = self.prepare(position, item.deadline, item.bytes.len());
+        bytes.copy_from_slice(item.bytes);
+        usage.set(item.usage.get());
     }
 
     /// If the tail is full, moves it to the full pages. The caller must then start a new tail.

@@ -21,6 +21,7 @@ use model::transaction::Edit;
 use super::budget::Garbage;
 use super::databases::{DatabaseId, Databases, PerDatabase};
 use super::hash::KeyHasher;
+use super::header::ItemFields;
 use super::item::{Item, NewItem};
 use super::item_ref::ItemRef;
 use super::partition::Partition;
@@ -30,6 +31,7 @@ use super::placement::{
 };
 use super::slabs::Handle;
 use super::subtable_set::SubtableSet;
+use super::usage::Usage;
 use crate::command::{Action, Command};
 
 /// Each write also [merges](Partition::merge) up to this many slots of its partition. One write
@@ -158,7 +160,7 @@ impl Table {
         self.find(hash, |item| item.key() == key).map(|(place, _)| place)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn at(&self, place: ItemLocation) -> ItemRef<'_> {
         self.partitions[partition_of(place.hash)].at(place.handle)
     }
@@ -171,12 +173,34 @@ impl Table {
     }
 
     /// Returns the item's own allocation, if it has one and no frozen keystore shares its slot.
+    /// `database` is the item's database.
     #[inline]
-    pub(crate) fn boxed_mut(&mut self, place: ItemLocation) -> Option<&mut Item> {
+    pub(crate) fn boxed_mut(
+        &mut self,
+        place: ItemLocation,
+        database: DatabaseId,
+    ) -> Option<&mut Item> {
+        self.partition_to_change(place, database).boxed_mut(place.handle)
+    }
+
+    /// Overwrites the item at `place` with one that has the same key, and returns the new item.
+    /// Returns `None`, and changes no item, if the new one must be [put](Table::put) instead.
+    #[inline(always)]
+    pub(crate) fn overwrite(
+        &mut self,
+        place: ItemLocation,
+        new: &ItemFields<'_>,
+        usage: Usage,
+    ) -> Option<ItemRef<'_>> {
+        self.partition_to_change(place, new.database).overwrite(place.handle, new, usage)
+    }
+
+    #[inline(always)]
+    fn partition_to_change(&mut self, place: ItemLocation, database: DatabaseId) -> &mut Partition {
         // The caller may overwrite a flushed item with a live one. Scans skip the subtables of a
         // flushed database, so mark this subtable again.
-        self.occupy(self.at(place).database(), subtable_of(place.hash));
-        self.partitions[partition_of(place.hash)].boxed_mut(place.handle)
+        self.occupy(database, subtable_of(place.hash));
+        &mut self.partitions[partition_of(place.hash)]
     }
 
     /// Stores an item with this hash. `old` is the place of the key's current item, if there is
@@ -397,8 +421,8 @@ impl Table {
     /// completely. `black_box` keeps the compiler from removing the reads, whose results are
     /// unused.
     pub(crate) fn prefetch_hashes(&self, hashes: &[u64]) {
-        // Prefetching a single item gains nothing.
-        if hashes.len() < 2 {
+        // Prefetching a single item gains nothing, however often it is named.
+        if hashes.iter().all(|hash| *hash == hashes[0]) {
             return;
         }
         let partition = |hash: u64| &self.partitions[partition_of(hash)];

@@ -29,6 +29,7 @@
 use std::ops::Range;
 use std::sync::OnceLock;
 
+use bytes::Bytes;
 use collections::{DetachedNodes, Splices, Tree};
 use hashbrown::HashTable;
 use model::item::{Db, EventKind, ItemView, Stamp};
@@ -381,12 +382,20 @@ impl WriteTarget for LookaheadWriter<'_> {
         unreachable!("a swap of databases must not be pushed to the lookahead");
     }
 
-    fn defer(&mut self, item: ItemView<'_>, splices: Splices<'_>) -> bool {
+    /// Defers the splices if they are the item's last in their entry, which is when they have an
+    /// event.
+    fn try_splice(
+        &mut self,
+        event: Option<EventKind>,
+        _: u64,
+        item: ItemView<'_>,
+        (splices, _): (Splices<'_>, Option<&Bytes>),
+    ) -> bool {
         let ItemView { db, key, .. } = item;
         let LookaheadWriter { lookahead, keystore } = self;
         let earlier = lookahead.last_change(db, key);
         let is_busy = earlier.is_some_and(|earlier| earlier.index > keystore.applied());
-        if is_busy || splices.0.len() > Deferred::MAX_BYTES {
+        if event.is_none() || is_busy || splices.0.len() > Deferred::MAX_BYTES {
             return false;
         }
         let Some(base) = keystore.data.keyspace.table.get_in(db, key) else { return false };

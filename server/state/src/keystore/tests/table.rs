@@ -116,7 +116,7 @@ fn a_flushed_item_that_is_overwritten_in_its_place_is_scanned_again() {
     put(&mut table, key, &[1; 5000]);
     table.skip_in_scans(DatabaseId(0));
     assert!(!table.is_scanned(0, key));
-    assert!(table.boxed_mut(table.locate(table.hash(key), key).unwrap()).is_some());
+    assert!(table.boxed_mut(table.locate(table.hash(key), key).unwrap(), DatabaseId(0)).is_some());
     assert!(table.is_scanned(0, key));
 }
 

@@ -253,7 +253,7 @@ impl History {
     /// [keep](History::keep_version) the item's version before changing it.
     #[inline(always)]
     pub(crate) fn needs_version(&self, item: ItemRef<'_>) -> bool {
-        !item.has_short_header() && self.needs_version_slow(item)
+        !item.has_short_header() && self.has_values() && self.needs_version_slow(item)
     }
 
     #[inline(never)]
@@ -262,7 +262,6 @@ impl History {
             || (item.item_type() == ItemType::String && item.tree().is_some()))
             && !item.database().is_internal()
             && self.limit_bytes > 0
-            && self.has_values()
             && self.revision_of(item.index()) >= self.oldest.revision
             && self.defers(item.view())
     }
