@@ -43,7 +43,7 @@ impl Balancer {
         Balancer { router, to_leader }
     }
 
-    pub(crate) fn call(&mut self, now: Duration, batch: Batch) {
+    pub(crate) fn call(&mut self, now: Duration, batch: Box<Batch>) {
         let deadline = now + batch.time_left();
         self.proceed(now, Some(Job::new(batch, deadline)));
     }

@@ -18,6 +18,9 @@ use storage::log_file::{LogFile, LogOptions};
 
 use crate::devices::{Memory, Sent};
 
+/// The virtual time of a request. It covers a small script, which would otherwise be throttled.
+const US_PER_REQUEST: u64 = 20;
+
 pub(crate) struct Cluster {
     replicas: Vec<(Replica, Memory)>,
     now: Now,
@@ -61,9 +64,13 @@ impl Cluster {
         replica.handle_input(self.now, input, devices);
     }
 
-    /// Lets a moment pass, in which the servers do all that they can.
+    /// Lets the time pass that `requests` requests take.
+    pub(crate) fn pass_time(&mut self, requests: usize) {
+        self.now.mono_us += US_PER_REQUEST * requests as u64;
+    }
+
+    /// Lets the servers do all that they can.
     pub(crate) fn run(&mut self) {
-        self.now.mono_us += 100;
         self.turn(0);
         self.deliver();
     }

@@ -128,6 +128,7 @@ impl World {
                 self.poll(client);
             }
             while self.clients.iter().any(|client| client.handler.is_batch_in_flight()) {
+                self.cluster.pass_time(self.clients.len() * pipeline);
                 match &mut self.balancer {
                     Some(balancer) => balancer.run(&mut self.cluster),
                     None => self.cluster.run(),
