@@ -32,7 +32,7 @@ pub use crate::rdb_source::RdbSource;
 pub trait Service: Send + Sync + 'static {
     /// Takes ownership of a batch. This runs on the connection's task, so it must not block. The
     /// batch may be finished immediately, or later on any thread.
-    fn call(&self, batch: Batch);
+    fn call(&self, batch: Box<Batch>);
 }
 
 /// Requests that were read together from one connection, with a buffer for their replies.
@@ -43,6 +43,8 @@ pub trait Service: Send + Sync + 'static {
 ///
 /// A service may also defer requests with [`Batch::defer`], for example because their replies are
 /// too large. They are submitted again as a new batch once the client has read the earlier replies.
+///
+/// A batch is always boxed, because it is large and changes owners a dozen times on its way.
 pub struct Batch {
     /// The requests, in the order in which they were sent.
     pub requests: Vec<Request>,
@@ -237,13 +239,13 @@ impl Batch {
         out: BytesMut,
         bytes: usize,
         origin: Arc<dyn BatchOrigin>,
-    ) -> Self {
+    ) -> Box<Self> {
         if let [only] = &mut requests[..]
             && let Some(poll) = only.transaction().and_then(Poll::from_transaction)
         {
             *only = poll.map_or_else(|error| error_reply_request(only, &error), Request::from);
         }
-        Batch {
+        Box::new(Batch {
             protocol: Protocol::from_requests(&requests),
             requests,
             encoded: EncodedWrites::default(),
@@ -262,31 +264,31 @@ impl Batch {
             lapses_after: None,
             outage_wait: None,
             origin: Some(origin),
-        }
+        })
     }
 
     /// Creates a batch that nobody waits for. Its replies stay in `out`.
-    pub fn detached(requests: Vec<Request>) -> Self {
+    pub fn detached(requests: Vec<Request>) -> Box<Self> {
         Batch::new(requests, BytesMut::new(), 0, return_channel().0)
     }
 
     /// Sets the write ids that the client assigned.
     #[must_use]
-    pub fn with_write_ids(mut self, ids: WriteIds) -> Self {
+    pub fn with_write_ids(mut self: Box<Self>, ids: WriteIds) -> Box<Self> {
         self.ids = ids;
         self
     }
 
     /// Sets how long the batch has already waited behind others.
     #[must_use]
-    pub fn with_waited(mut self, waited: Duration) -> Self {
+    pub fn with_waited(mut self: Box<Self>, waited: Duration) -> Box<Self> {
         self.waited = waited;
         self
     }
 
     /// Sets the time limit for the reply.
     #[must_use]
-    pub fn with_time_limit(mut self, limit: Duration) -> Self {
+    pub fn with_time_limit(mut self: Box<Self>, limit: Duration) -> Box<Self> {
         self.reply_timeout = limit;
         self
     }
@@ -365,7 +367,7 @@ impl Batch {
     /// The request is split before it is executed, and always at the same position, so a retried
     /// part touches the same items and takes effect only once.
     #[must_use]
-    pub(crate) fn with_max_items(mut self, max_items: usize) -> Self {
+    pub(crate) fn with_max_items(mut self: Box<Self>, max_items: usize) -> Box<Self> {
         if let [request] = &self.requests[..]
             && let keys @ 1.. = request.touched_items().saturating_sub(max_items)
         {
@@ -394,15 +396,12 @@ impl Batch {
         self.rest = DeferredRequests { requests: rest, is_split: left.keys > 0 };
     }
 
-    /// Passes the batch to `call` and waits for it to finish. The current task then returns it to
-    /// its origin, regardless of which thread finished it.
-    pub(crate) async fn finish_here(mut self, call: impl FnOnce(Batch)) {
-        let (back, finished) = return_channel_via(self.origin.clone().filter(|_| self.wants_place));
-        let origin = self.origin.replace(back);
-        call(self);
-        if let Some(origin) = origin {
-            origin.finish(finished.await);
-        }
+    /// Replaces the batch's origin with the result of `wrap`, which must pass the batch on to it.
+    pub(crate) fn wrap_origin(
+        &mut self,
+        wrap: impl FnOnce(Arc<dyn BatchOrigin>) -> Arc<dyn BatchOrigin>,
+    ) {
+        self.origin = self.origin.take().map(wrap);
     }
 
     /// Returns whether any requests were left for later.
@@ -446,19 +445,19 @@ impl Batch {
 
     /// Returns the batch to its origin with all requests left for later.
     #[cold]
-    pub fn defer_all(mut self) {
+    pub fn defer_all(mut self: Box<Self>) {
         self.defer(DeferredCount { requests: self.requests.len(), keys: 0 });
         self.finish();
     }
 
     /// Returns the batch to its origin. `out` must hold the replies to all of `requests`.
-    pub fn finish(self) {
+    pub fn finish(self: Box<Self>) {
         self.finish_with_waits(WaitTimes::default());
     }
 
     /// Like [`Batch::finish`], but also reports what the batch waited for, for the slow request
     /// log.
-    pub fn finish_with_waits(mut self, waits: WaitTimes) {
+    pub fn finish_with_waits(mut self: Box<Self>, waits: WaitTimes) {
         self.return_to_origin(true, waits);
     }
 

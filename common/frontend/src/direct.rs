@@ -28,7 +28,7 @@ pub trait DirectServer: Service {
     fn dir_id(&self) -> FolderId;
 
     /// Accepts a batch as attempt `number`, as if it had arrived over the link. Never blocks.
-    fn forward(&self, number: u64, ids: WriteIds, batch: Batch);
+    fn forward(&self, number: u64, ids: WriteIds, batch: Box<Batch>);
 }
 
 /// The shared state through which the two nodes of one process find each other. Either node may

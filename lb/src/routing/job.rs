@@ -20,7 +20,7 @@ use protocol::Relayed;
 /// that the load balancer answers itself and requests that are routed to a server.
 #[derive(Debug)]
 pub struct Job {
-    batch: Batch,
+    batch: Box<Batch>,
     /// The index of the first unanswered request.
     cursor: usize,
     /// The end of the routed slice, which starts at the cursor.
@@ -105,7 +105,7 @@ fn is_answered_by_lb(request: &Request) -> bool {
 
 impl Job {
     /// Creates a job for a batch that has just arrived, to be answered by `deadline`.
-    pub fn new(batch: Batch, deadline: Duration) -> Self {
+    pub fn new(batch: Box<Batch>, deadline: Duration) -> Self {
         let (attempt, waits, waits_for_capacity) = Default::default();
         let paused_until = batch.overtime().map_or(Duration::ZERO, |more| deadline + more);
         Job {

@@ -8,9 +8,9 @@ pub enum Path<S> {
     /// Send the batch to this server, which runs in the same process and is the only member of its
     /// cluster. Requests that the server does not execute are [resubmitted](Batch::is_direct) and
     /// then go to the router.
-    Direct(S, Batch),
+    Direct(S, Box<Batch>),
     /// Send the batch to the router.
-    Routed(Batch),
+    Routed(Box<Batch>),
     /// The batch was returned to its connection, which resubmits it once the preceding batch has
     /// finished.
     Returned,
@@ -20,7 +20,7 @@ impl<S> Path<S> {
     /// Chooses the path for `batch`. `lone_server` is the server in this process, if it is the only
     /// member of its cluster.
     #[inline]
-    pub fn of(mut batch: Batch, lone_server: Option<S>) -> Self {
+    pub fn of(mut batch: Box<Batch>, lone_server: Option<S>) -> Self {
         // Polls go through the router because they must survive a restart of the server.
         let needs_router = |it: &Request| it.kind() == RequestKind::Cluster || it.poll().is_some();
         if let Some(server) = lone_server

@@ -63,7 +63,7 @@ pub(crate) struct ClientPort {
 }
 
 impl Service for ClientPort {
-    fn call(&self, batch: Batch) {
+    fn call(&self, batch: Box<Batch>) {
         let direct = self.direct.as_deref().filter(|_| !self.holds_clients.load(Ordering::Relaxed));
         match Path::of(batch, direct.and_then(Direct::lone_server)) {
             Path::Direct(server, batch) => {

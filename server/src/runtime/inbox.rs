@@ -209,7 +209,7 @@ impl Inbox {
 }
 
 impl Service for Inbox {
-    fn call(&self, batch: Batch) {
+    fn call(&self, batch: Box<Batch>) {
         self.push(Input::Client(batch));
     }
 }

@@ -204,7 +204,7 @@ impl ClientPort {
         batch: u64,
         requests: Vec<Request>,
         bytes: usize,
-    ) -> (Batch, Arc<Slip>) {
+    ) -> (Box<Batch>, Arc<Slip>) {
         self.open.borrow_mut().insert(batch);
         self.held.fetch_add(bytes, Ordering::Relaxed);
         let held = Arc::clone(&self.held);

@@ -68,7 +68,7 @@ impl World {
     }
 
     /// Gives a batch to the client port of a load balancer.
-    pub(crate) fn call_lb(&mut self, lb: usize, batch: Batch, slip: Option<&Slip>) {
+    pub(crate) fn call_lb(&mut self, lb: usize, batch: Box<Batch>, slip: Option<&Slip>) {
         let is_alone = self.shares_process(lb)
             && self.control.is_linked(lb, lb)
             && self.hosts[lb].process.as_ref().is_some_and(|it| it.replica.is_alone());
@@ -142,7 +142,7 @@ impl World {
         self.out.watch.trace.note(|| format!("h{host} is handed {ids:?}: {:?}", sending.requests));
         match &self.hosts[host].process {
             Some(process) => {
-                let batch = process.ports.handed_batch(sending).into();
+                let batch = process.ports.handed_batch(sending);
                 self.give(host, Input::Direct { link: link.0, number, ids, batch });
             }
             None => self.reject(link, number, Rejection::NotLeader),

@@ -73,7 +73,6 @@ pub(crate) struct Ports {
 }
 
 /// An input of a process.
-#[expect(clippy::large_enum_variant, reason = "nearly all inputs are the large ones")]
 pub(crate) enum Input {
     /// An input of its loop. `chain` is the number of messages that led to it.
     Replica { input: control::Input, chain: u32 },
@@ -206,13 +205,13 @@ impl Ports {
         ids: WriteIds,
         requests: Vec<Request>,
         bytes: usize,
-    ) -> Batch {
+    ) -> Box<Batch> {
         Batch::new(requests, BytesMut::new(), bytes, self.slip(Origin::Client(number)))
             .with_write_ids(ids)
     }
 
     /// A batch of the router in this process.
-    pub(crate) fn handed_batch(&self, sending: Sending) -> Batch {
+    pub(crate) fn handed_batch(&self, sending: Sending) -> Box<Batch> {
         let origin = self.slip(Origin::Router(sending.link, sending.number));
         Batch::new(sending.requests, BytesMut::new(), sending.bytes, origin)
     }

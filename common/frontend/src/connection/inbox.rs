@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
+use super::spare;
 use crate::config::{INITIAL_BYTES, SMALL_BUFFER_BYTES};
 
 /// The decoder's input buffer, and a backlog of the bytes that follow it. The backlog is stored in
@@ -85,8 +86,6 @@ impl Inbox {
     /// share it are answered.
     #[inline]
     pub(crate) fn shrink(&mut self) {
-        if self.input.is_empty() {
-            self.input = BytesMut::new();
-        }
+        spare::release(&mut self.input);
     }
 }

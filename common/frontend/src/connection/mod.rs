@@ -17,6 +17,7 @@ mod draining;
 mod inbox;
 mod outbox;
 mod slow_clients;
+pub(crate) mod spare;
 
 use std::task::Waker;
 use std::time::Duration;

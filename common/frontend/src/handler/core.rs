@@ -290,7 +290,7 @@ impl<D: Decoder> Core<D> {
         now: Duration,
         origin: Arc<dyn BatchOrigin>,
         is_refused: bool,
-    ) -> Batch {
+    ) -> Box<Batch> {
         let Core { exchange, batcher, connection, .. } = self;
         let config = &connection.config;
         if !exchange.is_rest {
@@ -382,6 +382,20 @@ impl<D: Decoder> Core<D> {
             || self.connection.config.idle_limit().is_some()
             || self.batcher.gate.is_outdated()
             || self.exchange.has_follow_ups
+    }
+
+    /// See [`Handler::is_quiet`](super::Handler::is_quiet).
+    #[inline]
+    pub(super) fn is_quiet(&self) -> bool {
+        let Core { connection, batcher, .. } = self;
+        !self.awaits_batch()
+            && !batcher.has_requests()
+            && batcher.ending.is_none()
+            && connection.ending.is_none()
+            && connection.outbox.is_empty()
+            && !connection.is_fenced()
+            && !connection.has_load()
+            && connection.config.isolation.period().is_none()
     }
 
     /// Returns whether the client has unanswered input other than the batch in flight.

@@ -158,7 +158,11 @@ impl MemcachedHandler {
     }
 
     #[inline]
-    pub(super) fn take_batch(&mut self, now: Duration, mut origin: Arc<dyn BatchOrigin>) -> Batch {
+    pub(super) fn take_batch(
+        &mut self,
+        now: Duration,
+        mut origin: Arc<dyn BatchOrigin>,
+    ) -> Box<Batch> {
         let Core { exchange, batcher, .. } = &mut self.core;
         if !exchange.is_rest {
             self.heads = batcher.decoder.take_framing().map(Arc::new);

@@ -25,6 +25,7 @@
 //! - A client that writes an entire pipeline before reading gets all replies. It is disconnected if
 //!   it exceeds a limit, but it never hangs.
 //! - A user-configured limit never loses a popped element (`limits.rs`).
+//! - Polling a [quiet](Handler::is_quiet) handler gives its owner nothing to do.
 //! - A batch is sent only with the permissions that its user has at that moment.
 
 mod batcher;
@@ -157,6 +158,17 @@ impl Handler {
         either!(self, it => it.poll(now))
     }
 
+    /// Returns whether the handler only waits for its batch or, if it has none, for the client's
+    /// next request. A poll would then return [`Step::Wait`], without output or a timeout, so the
+    /// owner may skip it.
+    #[inline]
+    pub fn is_quiet(&self) -> bool {
+        match self {
+            Handler::Memcached(it) => it.core.is_quiet(),
+            Handler::Redis(it) => it.is_quiet(),
+        }
+    }
+
     /// Returns whether the caller should read from the socket.
     #[inline]
     pub fn wants_input(&self) -> bool {
@@ -223,7 +235,7 @@ impl Handler {
     /// `origin`, which must pass it to [`Handler::handle_finished`]. If another batch [is in
     /// flight](Handler::is_batch_in_flight), this one is a follow-up.
     #[inline]
-    pub fn take_batch(&mut self, now: Duration, origin: Arc<dyn BatchOrigin>) -> Batch {
+    pub fn take_batch(&mut self, now: Duration, origin: Arc<dyn BatchOrigin>) -> Box<Batch> {
         either!(self, it => it.take_batch(now, origin))
     }
 

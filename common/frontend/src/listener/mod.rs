@@ -95,7 +95,7 @@ impl Listener {
         let mut inherited =
             if config.drains { NewClient::inherited(&config.channels) } else { Vec::new() };
         let own_requests = spawn_own_requests(&config, &service, &closed);
-        let workers = Workers::start(config.threads);
+        let mut workers = Workers::start(config.threads, service);
         let mut connections = JoinSet::new();
         let mut over_limit = OverLimit::default();
         let mut unauthenticated = UnauthenticatedTasks::default();
@@ -130,11 +130,10 @@ impl Listener {
                         }
                         let config = config.clone();
                         let large = large.clone();
-                        let service = service.clone();
                         let shutdown = shutdown.child_token();
                         let reader = reader.accepted(socket.as_raw_fd());
                         unauthenticated.add(|pending_auth| {
-                            workers.spawn(&mut connections, socket, move |socket| {
+                            workers.spawn(&mut connections, socket, move |socket, service| {
                                 let client = (socket, client, reader);
                                 serve_connection(client, pending_auth, config, large, service, shutdown)
                             })
@@ -195,7 +194,7 @@ async fn closing_time(config: &PortConfig) {
 struct StrictDeadline(Arc<dyn Service>);
 
 impl Service for StrictDeadline {
-    fn call(&self, mut batch: Batch) {
+    fn call(&self, mut batch: Box<Batch>) {
         batch.waits_for_disk = false;
         self.0.call(batch);
     }

@@ -47,7 +47,7 @@ impl Call {
     }
 
     /// Converts the call to a batch that has the default time limit and returns to `origin`.
-    pub fn into_batch(self, origin: Arc<dyn BatchOrigin>) -> Batch {
+    pub fn into_batch(self, origin: Arc<dyn BatchOrigin>) -> Box<Batch> {
         // Count a pop as 0 bytes, because it shares memory that its connection already holds. If
         // its bytes were counted, large batches of other clients could use up the capacity for
         // requests that wait for a new leader, and the pop would be refused.

@@ -12,6 +12,8 @@ mod large_requests;
 mod publish_order;
 mod reply_side;
 mod request_side;
+mod return_queue;
+mod stop;
 mod workers;
 
 use std::collections::VecDeque;
@@ -38,6 +40,7 @@ use crate::introspection::Load;
 use crate::polls::{LastRead, PendingCall, Watcher};
 use large_requests::Permit;
 use publish_order::PublishOrder;
+use stop::StopSignal;
 
 pub(crate) use arrival::NewClient;
 pub(crate) use large_requests::LargeRequests;
@@ -99,7 +102,6 @@ pub(crate) struct Task {
     reply_side: Arc<ReplySide>,
     service: Arc<dyn Service>,
     large: Arc<LargeRequests>,
-    is_on_worker: bool,
     /// The permit of a large request, held from its first bytes until its reply. `call_permit` is
     /// held from its submission until its reply.
     read_permit: Option<Permit>,
@@ -107,7 +109,7 @@ pub(crate) struct Task {
     read_permit_wait: LazyFuture<Option<Permit>>,
     call_permit_wait: LazyFuture<Option<Permit>>,
     write_permit_wait: LazyFuture<Option<Permit>>,
-    /// Awaits the oldest batch if it is a follow-up, or if the connection runs on a worker thread.
+    /// Awaits the oldest batch if it is a follow-up.
     batch: LazyFuture<()>,
     /// The batches in flight after the oldest one, in order.
     follow_ups: VecDeque<FollowUp>,
@@ -143,7 +145,6 @@ impl Task {
             reply_side: Arc::new(link),
             service,
             large,
-            is_on_worker: workers::is_worker(),
             read_permit: None,
             call_permit: None,
             read_permit_wait: LazyFuture(None),
@@ -172,13 +173,14 @@ impl Task {
         self.reply_side
             .client()
             .set_task(Arc::<ReplySide>::downgrade(&self.reply_side), waker.clone());
+        let stop = StopSignal::new(waker.clone());
         let _subscription = self.handler.connection().config.access.subscribe(waker);
         let mut stopped = pin!(shutdown.cancelled());
         let ending = loop {
             let turn = poll_fn(|cx| {
                 let now = self.reply_side.now();
                 self.order.iter_mut().for_each(|order| order.reader.begin_reading());
-                if stopped.as_mut().poll(cx).is_ready() {
+                if stop.is_set(stopped.as_mut()) {
                     match self.reply_side.client().is_killed() {
                         true => self.handler.connection_mut().handle_kill(now),
                         false if self.handler.connection().config.drains => self.drain(cx, now),
@@ -277,8 +279,18 @@ impl Task {
     /// Polls the handler and performs its steps, along with any reads and writes, until the task
     /// must sleep, yield, decode on another thread or close.
     fn turn(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<Break> {
-        for _ in 0..STEPS_PER_TURN {
+        let mut has_called = false;
+        for round in 0..STEPS_PER_TURN {
             while self.handler.is_batch_in_flight() && self.collect_finished_batch(cx, now) {}
+
+            // An ordinary request needs only one poll. Read it before the first poll, and sleep
+            // without another one once its batch has been sent.
+            let is_in_flight = self.handler.is_batch_in_flight();
+            if round == 0 && !is_in_flight && self.is_quiet() {
+                let _ = self.read(cx, now);
+            } else if has_called && is_in_flight && self.is_quiet() {
+                return Poll::Pending;
+            }
             if self.read_permit.is_some() {
                 self.handler.connection_mut().handle_permit(self.large.has_waiting_readers());
             }
@@ -304,6 +316,7 @@ impl Task {
                 self.has_short_keepalive = true;
                 self.request_side.shorten_keepalive();
             }
+            has_called = matches!(step, Step::Call(_));
             let done = match step {
                 Step::Wait => Poll::Pending,
                 Step::Call(bytes) => self.call(cx, now, bytes),
@@ -331,6 +344,17 @@ impl Task {
             }
         }
         Poll::Ready(Break::Yield(None))
+    }
+
+    /// Returns whether the handler [is quiet](Handler::is_quiet), and the task has no work of its
+    /// own either.
+    #[inline]
+    fn is_quiet(&self) -> bool {
+        self.load.is_none()
+            && self.read_permit.is_none()
+            && self.pending_call.is_none()
+            && !self.order.as_ref().is_some_and(PublishOrder::is_awaited)
+            && self.handler.is_quiet()
     }
 
     /// Publishes the connection's load to the client list. Returns true if another client has
@@ -404,12 +428,7 @@ impl Task {
             now,
             may_write,
         );
-        if self.is_on_worker {
-            let service = Arc::clone(&self.service);
-            self.batch.0 = Some(Box::pin(batch.finish_here(move |batch| service.call(batch))));
-        } else {
-            self.service.call(batch);
-        }
+        self.service.call(batch);
         Poll::Ready(())
     }
 

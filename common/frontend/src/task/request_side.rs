@@ -18,6 +18,7 @@ use tokio::net::tcp::OwnedReadHalf;
 
 use crate::access::{LINGER, TlsSession};
 use crate::config::{INITIAL_BYTES, SMALL_BUFFER_BYTES};
+use crate::connection::spare;
 use crate::introspection::Counters;
 
 /// How long to wait for more input after an initial empty line. Redis ignores an empty line but
@@ -134,7 +135,7 @@ impl RequestSide {
         if read.is_pending() {
             let sealed = self.tls.as_mut().map(|tls| &mut tls.sealed);
             let buffers = sealed.into_iter().chain((!is_sized).then_some(input));
-            buffers.filter(|buffer| buffer.is_empty()).for_each(|buffer| *buffer = BytesMut::new());
+            buffers.for_each(spare::release);
         }
         read
     }
@@ -148,9 +149,9 @@ impl RequestSide {
         is_trusted: bool,
     ) -> Poll<io::Result<usize>> {
         if input.capacity() - input.len() < if is_sized { 1 } else { self.read_bytes / 2 } {
-            input.reserve(self.read_bytes);
+            spare::reserve(input, self.read_bytes);
         }
-        let spare = input.capacity() - input.len();
+        let space = input.capacity() - input.len();
         let mut bytes = ready!(self.poll_once(cx, input))?;
         self.counters.bytes_read.add(bytes as u64);
         self.counters.socket_reads.add(1);
@@ -161,7 +162,7 @@ impl RequestSide {
         } else if self.tls.is_some() {
             self.read_bytes =
                 if 2 * bytes >= self.read_bytes { SMALL_BUFFER_BYTES } else { INITIAL_BYTES };
-        } else if bytes == spare {
+        } else if bytes == space {
             self.read_bytes = (self.read_bytes * 2).min(SMALL_BUFFER_BYTES);
             bytes += self.read_more(cx, input);
         } else if bytes < self.read_bytes / 4 {
@@ -177,7 +178,7 @@ impl RequestSide {
             return pin!(self.socket.read_buf(input)).poll(cx);
         };
         while !*has_ended {
-            sealed.reserve(self.read_bytes);
+            spare::reserve(sealed, self.read_bytes);
             if ready!(pin!(self.socket.read_buf(sealed)).poll(cx))? == 0 {
                 break;
             }

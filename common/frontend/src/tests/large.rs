@@ -21,7 +21,7 @@ async fn crowd(running: &Running, clients: usize) -> JoinSet<()> {
 }
 
 /// Waits for `count` batches to reach the service, and takes them.
-async fn take(running: &Running, count: usize) -> Vec<Batch> {
+async fn take(running: &Running, count: usize) -> Vec<Box<Batch>> {
     let mut batches = Vec::new();
     while batches.len() < count {
         batches.push(running.service.take().await);
@@ -30,7 +30,7 @@ async fn take(running: &Running, count: usize) -> Vec<Batch> {
 }
 
 /// Answers `batches` and all later ones until every client of `crowd` has finished.
-async fn answer(running: &Running, batches: Vec<Batch>, mut crowd: JoinSet<()>) {
+async fn answer(running: &Running, batches: Vec<Box<Batch>>, mut crowd: JoinSet<()>) {
     batches.into_iter().for_each(|batch| running.service.answer(batch));
     loop {
         tokio::select! {

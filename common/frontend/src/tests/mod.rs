@@ -38,7 +38,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub(crate) struct Memory {
     values: Mutex<HashMap<Bytes, Bytes>>,
     /// If set, batches are queued here instead of being answered.
-    held: Option<Mutex<VecDeque<Batch>>>,
+    held: Option<Mutex<VecDeque<Box<Batch>>>>,
     arrived: Notify,
 }
 
@@ -61,7 +61,7 @@ impl Memory {
         Memory { held: Some(Mutex::default()), ..Memory::default() }
     }
 
-    fn answer(&self, mut batch: Batch) {
+    fn answer(&self, mut batch: Box<Batch>) {
         for position in 0..batch.requests.len() {
             let mut to = batch.responder(position);
             match to.request {
@@ -91,7 +91,7 @@ impl Memory {
     }
 
     /// Waits for the next held batch and takes it.
-    async fn take(&self) -> Batch {
+    async fn take(&self) -> Box<Batch> {
         let held = self.held.as_ref().expect("a holding service");
         loop {
             if let Some(batch) = held.lock().expect("no panic").pop_front() {
@@ -103,7 +103,7 @@ impl Memory {
 }
 
 impl Service for Memory {
-    fn call(&self, batch: Batch) {
+    fn call(&self, batch: Box<Batch>) {
         match &self.held {
             Some(held) => {
                 held.lock().expect("no panic").push_back(batch);

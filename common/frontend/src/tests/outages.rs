@@ -48,13 +48,13 @@ impl Driven {
         }
     }
 
-    fn take(&mut self) -> (Batch, FinishedFuture) {
+    fn take(&mut self) -> (Box<Batch>, FinishedFuture) {
         assert!(matches!(self.poll(), Step::Call(_)));
         let (origin, back) = return_channel();
         (self.handler.take_batch(self.now, origin), back)
     }
 
-    fn fail(&mut self, (mut batch, back): (Batch, FinishedFuture), failure: Failure) {
+    fn fail(&mut self, (mut batch, back): (Box<Batch>, FinishedFuture), failure: Failure) {
         batch.fail(0..batch.requests.len(), failure);
         batch.finish();
         self.handler.handle_finished(self.now, returned(back), Delivery::HasRefusals);

@@ -9,7 +9,7 @@ use super::*;
 const PING: &str = "*1\r\n$4\r\nPING\r\n";
 
 /// Answers the transactions of a batch with these responses.
-pub(super) fn answer(mut batch: Batch, responses: &[Response<'_>]) {
+pub(super) fn answer(mut batch: Box<Batch>, responses: &[Response<'_>]) {
     let mut responses = responses.iter();
     for position in 0..batch.requests.len() {
         let mut to = batch.responder(position);

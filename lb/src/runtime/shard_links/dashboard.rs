@@ -26,7 +26,7 @@ pub(super) fn is_request(transaction: &Transaction) -> bool {
 pub(super) struct WithOverview(pub(super) Arc<ClientPort>);
 
 impl Service for WithOverview {
-    fn call(&self, mut batch: Batch) {
+    fn call(&self, mut batch: Box<Batch>) {
         let transaction = batch.requests.first().and_then(|request| request.transaction());
         let Some(args) = transaction.and_then(|it| it.single_command(GET_OVERVIEW)) else {
             return self.0.call(batch);

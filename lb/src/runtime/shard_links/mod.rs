@@ -272,11 +272,11 @@ struct ActiveLink {
     format: u32,
     /// The `number` of the last request sent on this link.
     last_number: u64,
-    sent: BTreeMap<u64, Batch>,
+    sent: BTreeMap<u64, Box<Batch>>,
 }
 
 impl Service for Route {
-    fn call(&self, batch: Batch) {
+    fn call(&self, batch: Box<Batch>) {
         let transaction = batch.requests.first().and_then(|request| match request.poll() {
             Some(poll) => poll.transaction().ok(),
             None => request.transaction().cloned(),

@@ -24,7 +24,7 @@ use crate::requests::TaskResult;
 #[derive(Debug)]
 pub enum Input {
     /// A client's batch of requests.
-    Client(Batch),
+    Client(Box<Batch>),
     /// A frame received over the current link to a member.
     Frame {
         /// The member that sent the frame.

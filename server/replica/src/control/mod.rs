@@ -313,7 +313,7 @@ impl Replica {
             Input::Direct { link, number, ids, batch } => {
                 self.forwarders.add_lb(link);
                 let id = ForwardId { from: Forwarder::LoadBalancer(link), number };
-                driver.handle_forwarded(now, id, ids, *batch);
+                driver.handle_forwarded(now, id, ids, batch);
             }
             Input::FromLb { lb, message } => self.lb_message(now, lb, message, devices),
             Input::LbCount(count) => self.config.lbs = count,

@@ -120,7 +120,7 @@ impl PendingMember {
     /// Replies to a client's batch. Nothing can be read or written without a cluster, so such
     /// requests are refused. If a member may have executed the batch earlier, its outcome is
     /// reported as unknown.
-    pub fn reply_to_client(&self, mut batch: Batch) {
+    pub fn reply_to_client(&self, mut batch: Box<Batch>) {
         let why = if batch.ids.is_retry { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
         for position in 0..batch.requests.len() {
             let mut to = batch.responder(position);

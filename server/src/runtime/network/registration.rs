@@ -67,7 +67,7 @@ struct LbReceiver {
 }
 
 impl Service for LbReceiver {
-    fn call(&self, batch: Batch) {
+    fn call(&self, batch: Box<Batch>) {
         self.inbox.call(batch);
     }
 }
@@ -77,13 +77,8 @@ impl DirectServer for LbReceiver {
         self.dir_id
     }
 
-    fn forward(&self, number: u64, ids: WriteIds, batch: Batch) {
-        self.inbox.push(InboxEvent::Direct {
-            link: Arc::clone(&self.link),
-            number,
-            ids,
-            batch: batch.into(),
-        });
+    fn forward(&self, number: u64, ids: WriteIds, batch: Box<Batch>) {
+        self.inbox.push(InboxEvent::Direct { link: Arc::clone(&self.link), number, ids, batch });
     }
 }
 

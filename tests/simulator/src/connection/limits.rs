@@ -37,7 +37,7 @@ const CHANGES: [(&str, &str); 4] = [
 struct Client {
     handler: Handler,
     /// The batch that the service has.
-    batch: Option<(Batch, Receiver<FinishedBatch>)>,
+    batch: Option<(Box<Batch>, Receiver<FinishedBatch>)>,
     /// The bytes of all replies so far, and the part of them that the socket has taken.
     replied_bytes: usize,
     written_bytes: usize,

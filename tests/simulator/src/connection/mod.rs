@@ -212,7 +212,7 @@ impl Scene {
             if self.handler.is_batch_in_flight() && (self.has_left || !self.requests.is_empty()) {
                 self.handler.connection_mut().handle_readable();
             }
-            match self.handler.poll(self.now) {
+            match poll_checked(&mut self.handler, self.now)? {
                 Step::Close(ending) => return Ok(Some(ending)),
                 Step::Call(_) if self.has_left => {
                     let rule = "no request is sent for a client that has given up";
@@ -303,4 +303,17 @@ mod tests {
             assert_eq!(play(seed).err(), None, "seed {seed}");
         }
     }
+}
+
+/// Polls a handler, and checks that the poll was unnecessary if the handler called itself quiet. A
+/// real connection skips such polls.
+pub(crate) fn poll_checked(handler: &mut Handler, now: Duration) -> Result<Step, Violation> {
+    let was_quiet = handler.is_quiet();
+    let step = handler.poll(now);
+    let timeout = handler.connection().timeout();
+    if was_quiet && (step != Step::Wait || timeout.is_some() || handler.output().is_some()) {
+        let details = format!("{step:?} at {now:?}, with the timeout {timeout:?}");
+        return Err(Violation::new("a quiet connection needs no poll", details));
+    }
+    Ok(step)
 }

@@ -13,7 +13,7 @@ use crate::rng::Rng;
 
 pub(super) struct Service {
     /// The batch, when it is answered, and how many of a thousand requests then fail.
-    batch: Option<(Batch, Duration, u64)>,
+    batch: Option<(Box<Batch>, Duration, u64)>,
     written: BTreeSet<Vec<u8>>,
     /// The rights of the client's user.
     pub(super) may_read: bool,
@@ -55,7 +55,7 @@ impl Service {
     pub(super) fn call(
         &mut self,
         now: Duration,
-        batch: Batch,
+        batch: Box<Batch>,
         rng: &mut Rng,
     ) -> Result<(), Violation> {
         let is_forbidden = |request: &&Request| match request.kind() {

@@ -78,7 +78,7 @@ pub(super) struct MutedLeader {
     life: u32,
     until: Micros,
     /// The follow-up in its inbox.
-    held: Option<Batch>,
+    held: Option<Box<Batch>>,
 }
 
 impl World {
@@ -98,7 +98,7 @@ impl World {
     }
 
     /// Gives a batch of its own port to a server, unless that keeps it in its inbox.
-    pub(super) fn give_batch(&mut self, host: usize, batch: Batch) {
+    pub(super) fn give_batch(&mut self, host: usize, batch: Box<Batch>) {
         let waits = batch.follows.is_some() && Rng::new(self.plan.seed, self.now).chance(300);
         match &mut self.jobs.muted {
             Some(it) if waits && it.host == host && it.held.is_none() => it.held = Some(batch),

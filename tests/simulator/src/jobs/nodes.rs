@@ -171,7 +171,7 @@ impl World {
 
     fn carry_out(&mut self, node: Node, output: Output) -> Result<(), Violation> {
         match output {
-            Output::Call(batch) => self.call(node, *batch),
+            Output::Call(batch) => self.call(node, batch),
             Output::Written(client, text) => self.receive(client, &text)?,
             Output::Unknown(client) => {
                 if let Role::Worker(worker) = &self.jobs.clients[client].role {
@@ -190,7 +190,7 @@ impl World {
         Ok(())
     }
 
-    fn call(&mut self, node: Node, batch: Batch) {
+    fn call(&mut self, node: Node, batch: Box<Batch>) {
         self.fingerprint(13, batch.requests.len());
         self.clients.history.jobs.counts.follow_ups += u64::from(batch.follows.is_some());
         self.out.watch.trace.note(|| {

@@ -25,6 +25,7 @@ use protocol::Protocol;
 
 use super::DB;
 use super::client::Sending;
+use crate::connection::poll_checked;
 use crate::oracle::Violation;
 use crate::queue::Micros;
 
@@ -368,7 +369,7 @@ impl Port {
             if let Some(Poll::Changes(ChangesPoll { after: Some(after) })) = poll {
                 self.tracked_through = after.whole_revision();
             }
-            out.push(Output::Call(batch.into()));
+            out.push(Output::Call(batch));
         }
         if let Some(finished) = self.probe_request.as_ref().and_then(|origin| origin.take()) {
             tracker.handle_probed(finished);
@@ -391,15 +392,15 @@ impl Socket {
         self.read(now);
         while !self.is_closed {
             self.hear_place();
-            match self.handler.poll(now) {
+            match poll_checked(&mut self.handler, now)? {
                 Step::Call(_) if self.handler.is_batch_in_flight() => {
                     let origin = Origin::new(&self.signal);
                     self.follow_ups.push_back(Arc::clone(&origin));
-                    out.push(Output::Call(self.handler.take_batch(now, origin).into()));
+                    out.push(Output::Call(self.handler.take_batch(now, origin)));
                 }
                 Step::Call(_) => {
                     let origin = self.origin_for(Purpose::Batch);
-                    out.push(Output::Call(self.handler.take_batch(now, origin).into()));
+                    out.push(Output::Call(self.handler.take_batch(now, origin)));
                 }
                 Step::Ask => out.push(self.ask()?),
                 Step::Close(ending) => self.close(ending, out),
@@ -439,7 +440,7 @@ impl Socket {
         if wants_answer {
             self.out = Some((if pops { Purpose::Pop } else { Purpose::Poll }, origin));
         }
-        Ok(Output::Call(batch.into()))
+        Ok(Output::Call(batch))
     }
 
     fn write(&mut self, now: Duration, out: &mut Vec<Output>) -> bool {

@@ -117,7 +117,7 @@ impl LoadBalancer {
         self.port.turn(self.now, &mut outputs)?;
         for output in outputs {
             match output {
-                jobs::Output::Call(batch) => self.call(*batch),
+                jobs::Output::Call(batch) => self.call(batch),
                 other => self.to_clients.push(other),
             }
         }
@@ -186,7 +186,7 @@ impl LoadBalancer {
         }
     }
 
-    fn call(&mut self, batch: Batch) {
+    fn call(&mut self, batch: Box<Batch>) {
         if let Path::Routed(batch) = Path::<()>::of(batch, None) {
             let deadline = self.now + batch.time_left();
             self.advance_jobs(Some(Job::new(batch, deadline)));

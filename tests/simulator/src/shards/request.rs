@@ -54,7 +54,7 @@ impl BatchOrigin for Origin {
 
 impl Pending {
     /// Returns a batch that consists of `request`, and the handle for its reply.
-    pub(super) fn batch(request: Request) -> (Batch, Pending) {
+    pub(super) fn batch(request: Request) -> (Box<Batch>, Pending) {
         let (sender, receiver) = channel();
         (Batch::new(vec![request], BytesMut::new(), 0, Arc::new(Origin(sender))), Pending(receiver))
     }

@@ -137,7 +137,7 @@ impl FollowUps {
         now: Duration,
         core: &mut Core<RedisDecoder>,
         origin: Arc<dyn BatchOrigin>,
-    ) -> Batch {
+    ) -> Box<Batch> {
         let requests = std::mem::take(&mut core.batcher.requests);
         let displaced_bytes = self.displaced_bytes.take().expect("`offer` has decoded a follow-up");
         let bytes = std::mem::replace(&mut core.batcher.bytes, displaced_bytes);

@@ -34,7 +34,7 @@ impl Driver {
     ///
     /// An empty batch is a barrier. It finishes once this server has applied everything that was
     /// acknowledged before it, and is dropped if that cannot be confirmed.
-    pub fn handle_client(&mut self, now: Now, batch: Batch) {
+    pub fn handle_client(&mut self, now: Now, batch: Box<Batch>) {
         let deadline = self.deadline(now, &batch);
         let ids = batch.ids;
         self.note_arrival(now, &batch);
@@ -45,7 +45,13 @@ impl Driver {
 
     /// Handles a batch from a load balancer, or from a peer that believes this server to be the
     /// leader. `ids` identify the writes.
-    pub fn handle_forwarded(&mut self, now: Now, from: ForwardId, ids: WriteIds, batch: Batch) {
+    pub fn handle_forwarded(
+        &mut self,
+        now: Now,
+        from: ForwardId,
+        ids: WriteIds,
+        batch: Box<Batch>,
+    ) {
         let deadline = self.deadline(now, &batch);
         self.note_arrival(now, &batch);
         self.route(now, Job::new(batch, ids, deadline, Some(from)));
@@ -60,7 +66,7 @@ impl Driver {
         from: ForwardId,
         ids: WriteIds,
         mandate: Mandate,
-        batch: Batch,
+        batch: Box<Batch>,
     ) {
         let deadline = self.deadline(now, &batch);
         self.note_arrival(now, &batch);

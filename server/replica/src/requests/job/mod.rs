@@ -41,7 +41,7 @@ pub(super) type Jobs = VecDeque<Box<Job>>;
 /// several owners, and each move would copy half a kilobyte.
 #[derive(Debug)]
 pub(crate) struct Job {
-    pub(super) batch: Batch,
+    pub(super) batch: Box<Batch>,
     /// The position of the first unanswered request.
     pub(super) cursor: usize,
     /// The deadline on the monotonic clock. Long-running work extends it, see `local/health.rs`.
@@ -101,7 +101,7 @@ impl PendingBatch for Job {
 impl Job {
     /// Creates a job for `batch`. `ids` are the IDs of its writes, if the sender assigned any.
     pub(super) fn new(
-        mut batch: Batch,
+        mut batch: Box<Batch>,
         ids: WriteIds,
         deadline: Duration,
         forwarded: Option<ForwardId>,

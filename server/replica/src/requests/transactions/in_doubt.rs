@@ -41,7 +41,7 @@ pub(crate) struct InDoubt {
     applied: VecDeque<Index>,
     /// Settlements whose elements are too large for one turn. They are routed like a client's
     /// write.
-    pub(crate) long_settlement: Option<Batch>,
+    pub(crate) long_settlement: Option<Box<Batch>>,
 }
 
 impl InDoubt {

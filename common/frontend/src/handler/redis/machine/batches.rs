@@ -107,7 +107,7 @@ impl RedisHandler {
         &mut self,
         now: Duration,
         mut origin: Arc<dyn BatchOrigin>,
-    ) -> Batch {
+    ) -> Box<Batch> {
         if !self.core.batcher.gate.passes_all() {
             origin = script_denials::with_denial_logging(&self.core.batcher, origin);
         }

@@ -160,4 +160,17 @@ impl RedisHandler {
         let is_subscribing = is_sent && !waits && self.core.batcher.decoder.has_subscriptions();
         self.core.wants_input(self.flow()) || is_subscribing
     }
+
+    /// See [`Handler::is_quiet`](crate::handler::Handler::is_quiet).
+    #[inline]
+    pub(in crate::handler) fn is_quiet(&self) -> bool {
+        self.core.is_quiet()
+            && matches!(self.activity, Activity::Commands)
+            && self.pause.is_undisturbed()
+            && self.pipeline.withheld_until.is_none()
+            && !self.subscription.is_in_use()
+            && !self.subscription.is_changing()
+            && !self.gets_unsolicited_output()
+            && !self.is_in_state(HandlerState::Tracking)
+    }
 }
