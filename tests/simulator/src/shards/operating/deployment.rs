@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::shards::{Layout, Member, ShardId};
+use model::shards::{Layout, Member, ShardId, Stage};
 use raft::Time;
 
 use super::ledger::Ledger;
@@ -64,9 +64,11 @@ impl Deployment {
         self.live_clusters().all(Cluster::is_current)
     }
 
-    /// Returns the newest members and slot owners that any live shard knows.
+    /// Returns the newest members and slot owners that any live shard knows. A removed shard is not
+    /// asked, because it may still list a member whose addition the others have given another number.
     pub(super) fn overview(&self) -> Layout {
-        let mut layouts = self.shards().filter_map(|it| self.network.clusters[it].layout());
+        let layouts = self.shards().filter_map(|it| self.network.clusters[it].layout());
+        let mut layouts = layouts.filter(|layout| layout.stage != Stage::Removed);
         let mut known = layouts.next().expect("a shard is live").clone();
         layouts.for_each(|layout| known.merge(layout));
         known
