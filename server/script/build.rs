@@ -1,12 +1,18 @@
 //! Patches Lua 5.1.5, which is no longer maintained upstream.
 //!
 //! mlua builds the sources of the `lua-src` crate into a static library. This script compiles
-//! patched copies of some of those files. They are linked as a whole archive ahead of that library,
-//! so the linker never picks the originals. `src/tests/corrections.rs` fails if it does.
+//! most of those files again, with patches. They are linked as a whole archive ahead of that
+//! library, so the linker never picks the originals. `src/tests/corrections.rs` fails if it does.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::{env, fs};
+
+/// The files to compile: Lua's core, and the libraries that scripts call most. They form a single
+/// translation unit, as in Lua's own `all.c`, so that the compiler can inline calls between them.
+const FILES: &str = "lapi.c lcode.c ldebug.c ldo.c ldump.c lfunc.c lgc.c llex.c lmem.c lobject.c \
+    lopcodes.c lparser.c lstate.c lstring.c ltable.c ltm.c lundump.c lvm.c lzio.c lauxlib.c \
+    lbaselib.c ltablib.c";
 
 /// The files to patch, each with a list of texts and their replacements.
 const PATCHES: &[(&str, &[(&str, &str)])] = &[
@@ -34,6 +40,9 @@ const PATCHES: &[(&str, &[(&str, &str)])] = &[
             // Scripts often build keys from integers, which `sprintf` formats ten times faster than
             // floating-point numbers.
             ("lua_number2str(s, n);", FORMAT_INTEGERS),
+            // Lua tests for hooks before every instruction. Only the count hook is ever installed.
+            ("(L->hookmask & (LUA_MASKLINE | LUA_MASKCOUNT))", "(L->hookmask & LUA_MASKCOUNT)"),
+            (" || L->hookmask & LUA_MASKLINE", ""),
         ],
     ),
     // Lua starts a full collection by finishing the current cycle. If no cycle is in progress, it
@@ -55,11 +64,29 @@ const PATCHES: &[(&str, &[(&str, &str)])] = &[
     // `library_state.lua` needs `debug.getupvalue`, but mlua opens the `debug` library only through
     // an unsafe function. That file removes the library again, and scripts never see it.
     ("ltablib.c", &[(OPEN_TABLE_LIBRARY, OPEN_DEBUG_AND_TABLE_LIBRARIES)]),
+    // Turn `xpcall` into `call_with_handler(handler, function, ...)`, which passes arguments and
+    // keeps only the first result. `sandbox.lua` can then start a run without a wrapper. Scripts
+    // get another `xpcall` from that file.
+    (
+        "lbaselib.c",
+        &[
+            (PREPARE_XPCALL, ""),
+            ("lua_pcall(L, 0, LUA_MULTRET, 1)", "lua_pcall(L, lua_gettop(L) - 2, 1, 1)"),
+            ("\"xpcall\"", "\"call_with_handler\""),
+        ],
+    ),
     // Raise the stack limit. In Redis, `redis.call` accepts the 7,999 values that `unpack` can
     // return, plus further arguments. mlua needs a stack slot for each argument, and some slots of
     // its own. The limit must stay below 10,000, where Lua's pseudo-indexes begin.
-    ("lapi.c", &[("#include \"lvm.h\"", LARGER_STACK)]),
+    ("lapi.c", &[("#include \"lvm.h\"", LARGER_STACK), INLINE_STACK_ACCESS]),
 ];
+
+/// Most functions of Lua's API do little more than to find a stack slot with `index2adr`.
+const INLINE_STACK_ACCESS: (&str, &str) =
+    ("static TValue *index2adr", "static inline __attribute__((always_inline)) TValue *index2adr");
+
+const PREPARE_XPCALL: &str = "lua_settop(L, 2);
+  lua_insert(L, 1);  /* put error function under function to be called */";
 
 const OPEN_TABLE_LIBRARY: &str = "luaL_register(L, LUA_TABLIBNAME, tab_funcs);";
 const OPEN_DEBUG_AND_TABLE_LIBRARIES: &str =
@@ -106,17 +133,25 @@ fn main() -> ExitCode {
     println!("cargo::rerun-if-changed=build.rs");
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR for build scripts"));
     let sources = find_sources(&out);
-    let mut build = cc::Build::new();
-    for (name, replacements) in PATCHES {
+    // `stdio.h` must precede Lua's macro `getline`, because it declares a function of that name.
+    let mut unit = String::from("#include <stdio.h>\n#define luaall_c\n");
+    for name in FILES.split(' ') {
         let mut text = fs::read_to_string(sources.join(name)).expect(name);
-        for (old, new) in *replacements {
+        for (old, new) in PATCHES.iter().filter(|it| it.0 == name).flat_map(|it| it.1) {
             assert_eq!(text.matches(old).count(), 1, "lua-src has changed `{old}` in {name}");
             text = text.replace(old, new);
         }
-        fs::write(out.join(name), text).expect(name);
-        build.file(out.join(name));
+        unit += &format!("#line 1 \"{name}\"\n{text}");
     }
+    let is_compiled = |name| FILES.split(' ').any(|it| it == name);
+    assert!(PATCHES.iter().all(|it| is_compiled(it.0)), "a patched file is missing from FILES");
+    fs::write(out.join("lua.c"), unit).expect("cannot write the patched Lua sources");
+
+    let mut build = cc::Build::new();
+    // The compiler does not inline functions that a shared library could replace.
+    build.file(out.join("lua.c")).flag("-fvisibility=hidden");
     // Match the configuration of `lua-src`.
+    build.define("LUA_USE_POSIX", None);
     if cfg!(debug_assertions) {
         build.define("LUA_USE_APICHECK", None);
     }

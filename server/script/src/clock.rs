@@ -34,8 +34,8 @@ pub(crate) enum Clock {
         started: Instant,
         /// The CPU time at the first reading, and the wall time that had elapsed by then.
         first_reading: Option<(Duration, Duration)>,
-        /// The elapsed wall time before which the limit cannot be reached.
-        next_reading: Duration,
+        /// The time before which the limit cannot be reached.
+        next_reading: Instant,
     },
     /// The clock is ignored, and this many steps have been counted instead.
     Steps(usize),
@@ -51,22 +51,21 @@ impl Clock {
     pub(crate) fn is_over_limit(&mut self, steps: usize, limit: Duration) -> bool {
         match self {
             Clock::Idle => {
-                *self = Clock::Running {
-                    started: Instant::now(),
-                    first_reading: None,
-                    next_reading: FIRST_READING_DELAY,
-                };
+                let started = Instant::now();
+                let next_reading = started + FIRST_READING_DELAY;
+                *self = Clock::Running { started, first_reading: None, next_reading };
                 false
             }
             Clock::Running { started, first_reading, next_reading } => {
-                let elapsed = started.elapsed();
-                if elapsed < *next_reading {
+                let wall_time = Instant::now();
+                if wall_time < *next_reading {
                     return false;
                 }
+                let elapsed = wall_time - *started;
                 let now = thread_cpu_time().unwrap_or(elapsed);
                 let (origin, before) = *first_reading.get_or_insert((now, elapsed));
                 let used = now.saturating_sub(origin) + before.min(FIRST_READING_DELAY);
-                *next_reading = elapsed + limit.saturating_sub(used);
+                *next_reading = wall_time + limit.saturating_sub(used);
                 used >= limit
             }
             Clock::Steps(count) => {
@@ -79,8 +78,8 @@ impl Clock {
     /// Forces the next check to read the CPU clock. Call this before slow work, so that the work
     /// follows the first reading and counts toward the limit in full.
     pub(crate) fn force_next_reading(&mut self) {
-        if let Clock::Running { next_reading, .. } = self {
-            *next_reading = Duration::ZERO;
+        if let Clock::Running { started, next_reading, .. } = self {
+            *next_reading = *started;
         }
     }
 

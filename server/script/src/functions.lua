@@ -84,10 +84,19 @@ local while_loading = setmetatable({ redis = api, server = api }, getmetatable(g
 
 local lookup = { __newindex = helpers.refuse, __metatable = false }
 
+-- Whether library code currently sees `while_loading`. This stays set if the loading is aborted.
+local is_loading = true
+
+local function end_loading()
+  lookup.__index, current.register = globals, too_late
+  is_loading = false
+end
+
 local function load(code, register)
+  is_loading = true
   lookup.__index, current.register = while_loading, register
   code()
-  lookup.__index, current.register = globals, too_late
+  end_loading()
 end
 
 local function list(code)
@@ -105,12 +114,6 @@ local function instantiate(code)
   return { callbacks = callbacks, snapshots = {}, copies = {} }
 end
 
-local function take_arguments()
-  local keys, arguments = globals.KEYS, globals.ARGV
-  globals.KEYS, globals.ARGV = nil, nil
-  return keys, arguments
-end
-
 -- The function that examines the library's state after the current call, even if the call fails.
 local examine
 
@@ -120,23 +123,27 @@ function helpers.end_call()
   return pending and pending()
 end
 
--- Each run sets `helpers.rank` to the index of the function to call, or to false to list them. If a
--- call has changed the state, `end_call` returns a description of that call.
+-- Returns the source for `helpers.run_library`. Its `rank` is the index of the function to call, or
+-- nil to list them. If a call has changed the state, `end_call` returns a description of that call.
 function helpers.as_library(code)
   local idle
-  return function()
-    local rank = helpers.rank
-    if not rank then return (list(code)) end
+  -- The functions that cannot reach any state, by rank. They need neither an instance nor a check.
+  local stateless = {}
+  return function(keys, arguments, rank)
     examine = nil
-    local keys, arguments = take_arguments()
-    -- An earlier run may have been aborted while it was loading a library.
-    lookup.__index, current.register = globals, too_late
+    if not rank then return list(code) end
+    if is_loading then end_loading() end
+    local callback = stateless[rank]
+    if callback then return callback(keys, arguments) end
     local instance = idle or instantiate(code)
-    local callback = instance.callbacks[rank]
-    local snapshot = instance.snapshots[rank] or state.capture(callback, instance.copies)
-    instance.snapshots[rank] = snapshot
+    callback = instance.callbacks[rank]
+    local snapshot = instance.snapshots[rank]
+    if not snapshot then
+      snapshot = state.capture(callback, instance.copies)
+      instance.snapshots[rank] = snapshot
+    end
     if snapshot.size == 0 then
-      idle = instance
+      idle, stateless[rank] = instance, callback
     else
       idle = nil
       examine = function()
@@ -144,17 +151,17 @@ function helpers.as_library(code)
         if snapshot.size <= MAX_KEPT_SLOTS then idle = instance end
       end
     end
-    return (callback(keys, arguments))
+    return callback(keys, arguments)
   end
 end
 
 -- Returns a source that repeats `call`. `end_call` then tells if the state has changed again.
 function helpers.repeated(call)
   local snapshot = state.capture(call.callback, {})
-  return function()
-    call.keys, call.arguments = take_arguments()
+  return function(keys, arguments)
+    call.keys, call.arguments = keys, arguments
     examine = function() return not state.is_equivalent(snapshot) end
-    return (call.callback(call.keys, call.arguments))
+    return call.callback(keys, arguments)
   end
 end
 
@@ -167,9 +174,9 @@ function helpers.marked(call)
     if type(value) ~= "table" then return type(value) ~= "function" end
     return next(value) ~= nil and value ~= call.keys and value ~= call.arguments
   end)
-  return function()
+  return function(keys, arguments)
     examine = is_overwritten
-    return (call.callback(take_arguments()))
+    return call.callback(keys, arguments)
   end
 end
 

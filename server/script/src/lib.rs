@@ -25,8 +25,9 @@
 //! | `functions.lua` | how a library registers its functions, and how they are called |
 //! | `library_state`, `library_state.lua` | refusing calls that depend on a library's variables |
 //! | `native`, `libraries/` | the functions that are written in Rust |
-//! | `replies`, `numbers` | conversions between Lua values and command arguments and replies |
+//! | `arguments`, `replies`, `numbers` | conversions between Lua values and those of commands |
 
+mod arguments;
 mod bytecode;
 mod clock;
 mod libraries;

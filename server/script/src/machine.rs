@@ -30,9 +30,6 @@ pub(crate) struct Machine {
     libraries: Sources,
     pub(crate) meter: Rc<Meter>,
     state: Rc<RunState>,
-    /// `helpers.run` from `sandbox.lua`, which sets `KEYS` and `ARGV` and then calls a compiled
-    /// source.
-    entry: Function,
     helpers: Table,
     /// The table that holds `KEYS`, `ARGV` and the other globals.
     globals: Table,
@@ -45,10 +42,8 @@ struct Sources {
     compiled: BTreeMap<Box<str>, Rc<RegistryKey>>,
     /// The read-only globals that these sources see.
     environment: Table,
-    /// The Lua function that turns a compiled source into the function that `entry` calls. A
-    /// script's wrapper keeps only its first result. A library's wrapper either lists the library's
-    /// functions or calls one of them.
-    wrap: Function,
+    /// The function of `sandbox.lua` that runs one of these sources with its keys and arguments.
+    entry: Function,
 }
 
 impl Machine {
@@ -67,15 +62,18 @@ impl Machine {
             &globals,
             library_state,
         ))?;
-        let sources = |environment: Table, wrap: &str| {
-            helpers.get(wrap).map(|wrap| Sources { compiled: BTreeMap::new(), environment, wrap })
+        let sources = |environment: Table, entry: &str| {
+            helpers.get(entry).map(|entry| Sources {
+                compiled: BTreeMap::new(),
+                environment,
+                entry,
+            })
         };
         let machine = Machine {
-            scripts: sources(script_environment, "with_one_result")?,
-            libraries: sources(library_environment, "as_library")?,
+            scripts: sources(script_environment, "run_script")?,
+            libraries: sources(library_environment, "run_library")?,
             meter: Rc::clone(meter),
             state,
-            entry: helpers.get("run")?,
             helpers,
             globals,
             lua,
@@ -145,7 +143,10 @@ impl Machine {
                 if mode == ChunkMode::Text && source::check(source, &Limits::EVENT_LOOP).is_err() {
                     bytecodes.insert(kind, sha, function.dump(false).into());
                 }
-                let function: Function = sources.wrap.call(function)?;
+                let function = match kind {
+                    Kind::Script => function,
+                    Kind::Library => self.helpers.get::<Function>("as_library")?.call(function)?,
+                };
                 let key = Rc::new(self.lua.create_registry_value(function)?);
                 sources.compiled.insert(sha.into(), Rc::clone(&key));
                 Ok(Ok(key))
@@ -197,6 +198,8 @@ impl Machine {
         // Returns the reply if the writes and the state are as they should be.
         let mut repeat = |helper: &str| -> Result<Option<Reply>> {
             let mut replay = recording.replay().ok_or_else(|| self.meter.abort(Limit::Memory))?;
+            // The previous run has left the memory limit lifted.
+            self.meter.check(&self.lua, 1)?;
             let source: Function = self.helpers.get::<Function>(helper)?.call(change)?;
             self.state.rewind();
             let (reply, has_changed) = self.run_once(source, script, &mut |args, is_resp3| {
@@ -223,18 +226,19 @@ impl Machine {
             // needed.
             let table = |strings: &[Bytes]| match strings {
                 [] => Ok(Value::Nil),
-                _ => native.new_strings(strings.iter().map(|string| &string[..])),
+                _ => native.new_array(strings.iter().map(|string| native.new_element(string))),
             };
             Ok((table(script.keys)?, table(script.arguments)?))
         })?;
-        // For `FCALL`, the rank is the function's index among those that its library registers.
-        let rank = match script.purpose {
-            Purpose::Call { rank, .. } => Value::Number(rank as f64),
-            Purpose::Eval | Purpose::Register => Value::Nil,
-        };
-        let (is_ok, result, change): (bool, Value, Value) =
-            redis::with_commands(call, || self.entry.call((source, keys, arguments, rank)))?;
-        let reply = Native::run(context, "", MultiValue::new(), |native| match is_ok {
+        let (is_ok, result, change): (bool, Value, Value) = redis::with_commands(call, || {
+            let rank = match script.purpose {
+                Purpose::Eval => return self.scripts.entry.call((source, keys, arguments)),
+                Purpose::Register => None,
+                Purpose::Call { rank, .. } => Some(rank),
+            };
+            self.libraries.entry.call((source, keys, arguments, rank))
+        })?;
+        let reply = Native::run_last(context, |native| match is_ok {
             true => replies::from_lua(native, &result, state.is_resp3.get()),
             false => errors::reply(native, result, script, state.error_line.get()),
         })?;

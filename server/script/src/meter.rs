@@ -11,9 +11,10 @@
 //!
 //! Lua's automatic collector is stopped, and collections run only from this module. A collection
 //! runs finalizers, and Lua raises their errors with `longjmp`. An automatic collection could start
-//! anywhere, so such an error could jump across Rust frames.
+//! anywhere, so such an error could jump across Rust frames. `arguments.rs` also relies on this:
+//! no string is freed unless [`Meter::collections`] changes.
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -48,6 +49,7 @@ pub fn interpreter_bytes() -> u64 {
 pub(crate) struct Meter {
     pub(crate) limits: Limits,
     state: RefCell<MeterState>,
+    collections: Cell<u64>,
 }
 
 #[derive(Default)]
@@ -159,7 +161,7 @@ impl MeterState {
 
 impl Meter {
     pub(crate) fn new(limits: Limits) -> Meter {
-        Meter { limits, state: RefCell::default() }
+        Meter { limits, state: RefCell::default(), collections: Cell::new(0) }
     }
 
     fn state(&self) -> RefMut<'_, MeterState> {
@@ -198,7 +200,7 @@ impl Meter {
     /// Starts metering a new Lua state.
     pub(crate) fn attach(&self, lua: &Lua) -> Result<()> {
         let mut readings = self.state();
-        readings.set_idle_bytes(collect(lua)?);
+        readings.set_idle_bytes(self.collect(lua)?);
         // No real interval is 0, so the first `check` installs the hook.
         readings.interval = 0;
         Ok(())
@@ -239,14 +241,30 @@ impl Meter {
     /// Collects garbage between runs. Returns whether the Lua state is then small enough to keep.
     pub(crate) fn collect_while_idle(&self, lua: &Lua) -> Result<bool> {
         let mut readings = self.state();
-        let mut left = collect(lua)?;
+        let mut left = self.collect(lua)?;
         // Repeat, because one collection only halves Lua's buffer, stack and string table.
         let mut before = usize::MAX;
         while left > readings.idle_bytes + SHRINK_BYTES && left + SHRINK_BYTES < before {
-            (before, left) = (left, collect(lua)?);
+            (before, left) = (left, self.collect(lua)?);
         }
         readings.set_idle_bytes(left);
         Ok(left <= MAX_CACHE_BYTES)
+    }
+
+    /// Runs a full collection, and returns the memory still in use.
+    fn collect(&self, lua: &Lua) -> Result<usize> {
+        self.collections.update(|count| count + 1);
+        let limit = lua.set_memory_limit(0)?;
+        let result = lua.gc_collect();
+        // A manual collection restarts the automatic collector, so stop it again.
+        lua.gc_stop();
+        lua.set_memory_limit(limit)?;
+        result.map(|()| lua.used_memory())
+    }
+
+    /// Returns the number of garbage collections so far.
+    pub(crate) fn collections(&self) -> u64 {
+        self.collections.get()
     }
 
     /// Checks the limits and reads the CPU clock before uninterruptible work, so that the work's
@@ -264,6 +282,11 @@ impl Meter {
     /// Charges for work done in Rust code, and checks all limits.
     pub(crate) fn spend(&self, lua: &Lua, steps: usize) -> Result<()> {
         self.note_uncounted_work();
+        self.charge(lua, steps)
+    }
+
+    /// Like [`Meter::spend`], but reads the clock only if enough steps have accumulated.
+    pub(crate) fn charge(&self, lua: &Lua, steps: usize) -> Result<()> {
         self.state().spend(steps, lua.used_memory(), &self.limits)
     }
 
@@ -277,7 +300,7 @@ impl Meter {
         readings.largest_growth_bytes = readings.largest_growth_bytes.max(growth);
         if used > readings.collect_at_bytes {
             readings.note_uncounted_work();
-            used = collect(lua)?;
+            used = self.collect(lua)?;
             // The collection also freed the garbage of earlier runs, so lower the baseline.
             readings.base_bytes = readings.base_bytes.min(used);
             readings.max_bytes = readings.base_bytes + self.limits.memory_bytes;
@@ -311,16 +334,6 @@ impl Meter {
 /// limit mlua makes a protected call for each string and table that it creates.
 pub(crate) fn lift_memory_limit(lua: &Lua) -> Result<()> {
     lua.set_memory_limit(0).map(drop)
-}
-
-/// Runs a full collection, and returns the memory still in use.
-fn collect(lua: &Lua) -> Result<usize> {
-    let limit = lua.set_memory_limit(0)?;
-    let result = lua.gc_collect();
-    // A manual collection restarts the automatic collector, so stop it again.
-    lua.gc_stop();
-    lua.set_memory_limit(limit)?;
-    result.map(|()| lua.used_memory())
 }
 
 /// Returns the memory usage at which enough garbage may have accumulated for another collection.

@@ -10,8 +10,8 @@ use std::fmt::Display;
 use std::rc::Rc;
 
 use mlua::{
-    Either, Error, FromLua, Function, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table,
-    Value,
+    Either, Error, FromLua, Function, IntoLua, IntoLuaMulti, Lua, LuaString, MultiValue, Result,
+    Table, Value,
 };
 
 use crate::limits::{Limit, MAX_NESTING, MAX_RESULTS};
@@ -24,12 +24,33 @@ const STEPS_PER_CHECK: usize = 256;
 /// The number of copied bytes that count as one step.
 const BYTES_PER_STEP: usize = 256;
 
-/// The maximum number of short strings from which an array is built without intermediate checks. A
-/// string is short if it costs a single step.
-const MAX_UNCHECKED_STRINGS: usize = 64;
-
 /// The initial capacity of the buffer into which a table is encoded.
 pub(crate) const TYPICAL_OUTPUT_BYTES: usize = 256;
+
+/// A value that is about to be stored in a table. Text has not been copied into Lua yet, because
+/// mlua pushes a `&str` directly onto Lua's stack, whereas other strings first need a reference.
+pub(crate) type Element<'s> = Either<&'s str, Value>;
+
+/// An array element whose conversion fails, which stops mlua from building the rest of the array.
+struct Failure(Error);
+
+impl IntoLua for Failure {
+    fn into_lua(self, _: &Lua) -> Result<Value> {
+        Err(self.0)
+    }
+}
+
+/// The error that stops the traversal of a table early. It cannot occur otherwise, because scripts
+/// have no coroutines.
+const STOP: Error = Error::CoroutineUnresumable;
+
+/// Returns whether a traversal has reached the end of its table, as opposed to a [`STOP`].
+fn has_finished(traversal: Result<()>) -> Result<bool> {
+    match traversal {
+        Err(Error::CoroutineUnresumable) => Ok(false),
+        other => other.map(|()| true),
+    }
+}
 
 /// The context of a call from a script into Rust.
 pub(crate) struct Native<'a> {
@@ -55,6 +76,19 @@ impl<'a> Native<'a> {
         let native = Native { lua, meter, arguments, name, steps };
         let result = work(&native);
         meter.check(lua, native.steps.get())?;
+        result
+    }
+
+    /// Like [`Native::run`], for work after which no Lua code runs. The memory limit stays lifted.
+    pub(crate) fn run_last<T>(
+        (lua, meter): (&'a Lua, &'a Rc<Meter>),
+        work: impl FnOnce(&Native<'_>) -> Result<T>,
+    ) -> Result<T> {
+        lift_memory_limit(lua)?;
+        let native =
+            Native { lua, meter, arguments: MultiValue::new(), name: "", steps: Cell::new(1) };
+        let result = work(&native);
+        meter.charge(lua, native.steps.get())?;
         result
     }
 
@@ -113,18 +147,28 @@ impl<'a> Native<'a> {
         let (mut entries, mut greatest) = (0, 0);
         // Reading the values as `bool` saves creating a reference to each.
         let result = self.for_each(table, |key, _: bool| {
-            let Some(index @ 1..) = key.as_usize() else {
-                // Only an error can stop the iteration, so use this one as a marker. It cannot
-                // occur otherwise, because scripts have no coroutines.
-                return Err(Error::CoroutineUnresumable);
-            };
+            let Some(index @ 1..) = key.as_usize() else { return Err(STOP) };
             (entries, greatest) = (entries + 1, greatest.max(index));
             Ok(())
         });
-        match result {
-            Err(Error::CoroutineUnresumable) => Ok(None),
-            other => other.map(|()| Some((entries, greatest))),
+        Ok(has_finished(result)?.then_some((entries, greatest)))
+    }
+
+    /// Visits the keys and values of a table unless it may be an array, and returns whether it has
+    /// done so. The first key decides, so a record needs only one traversal.
+    pub(crate) fn for_each_unless_array(
+        &self,
+        table: &Table,
+        mut visit: impl FnMut(Value, Value) -> Result<()>,
+    ) -> Result<bool> {
+        if table.raw_len() > 0 {
+            return Ok(false);
         }
+        let mut is_record = false;
+        has_finished(self.for_each(table, |key, value| {
+            is_record = is_record || !matches!(key.as_usize(), Some(1..));
+            if is_record { visit(key, value) } else { Err(STOP) }
+        }))
     }
 
     pub(crate) fn new_string(&self, bytes: impl AsRef<[u8]>) -> Result<Value> {
@@ -132,32 +176,32 @@ impl<'a> Native<'a> {
         self.lua.create_string(bytes).map(Value::String)
     }
 
-    /// Creates a Lua array of the given strings.
-    pub(crate) fn new_strings<'s>(
-        &self,
-        strings: impl ExactSizeIterator<Item = &'s [u8]> + Clone,
-    ) -> Result<Value> {
-        if strings.len() <= MAX_UNCHECKED_STRINGS
-            && strings.clone().all(|it| it.len() < BYTES_PER_STEP)
+    /// Like [`Native::new_string`], but faster for a string that is only stored in a table.
+    #[inline]
+    pub(crate) fn new_element<'s>(&self, bytes: &'s [u8]) -> Result<Element<'s>> {
+        // Validating a long string would cost more than the reference.
+        if bytes.len() < BYTES_PER_STEP
+            && let Ok(text) = str::from_utf8(bytes)
         {
-            self.spend(strings.len())?;
-            // Prefer `&str`, because it is faster. mlua pushes it directly onto Lua's stack,
-            // whereas for other bytes it first creates a reference to a Lua string.
-            let values = strings.map(|bytes| match str::from_utf8(bytes) {
-                Ok(text) => Either::Left(text),
-                Err(_) => Either::Right(LuaString::wrap(bytes)),
-            });
-            return self.lua.create_sequence_from(values).map(Value::Table);
+            return self.spend(1).map(|()| Either::Left(text));
         }
-        let table = self.lua.create_table_with_capacity(strings.len(), 0)?;
-        for (index, string) in strings.enumerate() {
-            table.raw_seti(index + 1, self.new_string(string)?)?;
-        }
-        Ok(Value::Table(table))
+        self.new_string(bytes).map(Either::Right)
+    }
+
+    /// Creates a Lua array. The iterator must charge for each element.
+    pub(crate) fn new_array<'s>(
+        &self,
+        elements: impl Iterator<Item = Result<Element<'s>>>,
+    ) -> Result<Value> {
+        let elements = elements.map(|element| match element {
+            Ok(element) => Either::Left(element),
+            Err(error) => Either::Right(Failure(error)),
+        });
+        self.lua.create_sequence_from(elements).map(Value::Table)
     }
 
     /// Creates a table with a single field.
-    pub(crate) fn new_record(&self, name: &str, value: Value) -> Result<Value> {
+    pub(crate) fn new_record(&self, name: &str, value: impl IntoLua) -> Result<Value> {
         self.lua.create_table_from([(name, value)]).map(Value::Table)
     }
 

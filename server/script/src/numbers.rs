@@ -11,11 +11,6 @@ pub(crate) fn format_significant(number: f64, digits: i32) -> String {
     fn trim(text: &str) -> &str {
         if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
     }
-    if number.fract() == 0.0
-        && (1.0..10_i64.pow(digits.unsigned_abs()) as f64).contains(&number.abs())
-    {
-        return (number as i64).to_string();
-    }
     let scientific = format!("{number:.*e}", digits as usize - 1);
     match split_exponent(&scientific) {
         (_, exponent) if (-4..digits).contains(&exponent) => {

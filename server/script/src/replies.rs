@@ -6,28 +6,25 @@
 //! | nil | `false` | `nil` |
 //! | map, set | an array | `{map = {name = value}}`, `{set = {member = true}}` |
 
-use mlua::{Result, Table, Value};
+use mlua::{Either, Result, Table, Value};
 use model::limits::MAX_REPLY_DEPTH;
 use model::transaction::{Reply, ReplyPart, ReplyParts};
 
 use crate::limits::Limit;
-use crate::native::{Native, as_number};
+use crate::native::{Element, Native, as_number};
 use crate::numbers;
+
+/// The maximum number of elements for which an array reply is allocated in advance.
+const MAX_RESERVED_PARTS: usize = 32;
 
 pub(crate) fn to_lua(native: &Native<'_>, reply: &Reply, is_resp3: bool) -> Result<Value> {
     let convert = |part: &Reply| to_lua(native, part, is_resp3);
-    let array = |length, parts: &mut dyn Iterator<Item = &Reply>| {
-        let table = native.lua.create_table_with_capacity(length, 0)?;
-        for (index, part) in parts.enumerate() {
-            table.raw_seti(index + 1, convert(part)?)?;
-        }
-        Ok(Value::Table(table))
-    };
+    let element = |part| element_of(native, part, is_resp3);
     native.spend(1)?;
     match reply {
         Reply::Integer(number) => Ok(Value::Number(*number as f64)),
-        Reply::Status(text) => native.new_record("ok", native.new_string(text)?),
-        Reply::Error(text) => native.new_record("err", native.new_string(text)?),
+        Reply::Status(text) => native.new_record("ok", native.new_element(text)?),
+        Reply::Error(text) => native.new_record("err", native.new_element(text)?),
         Reply::Nil | Reply::NilArray if is_resp3 => Ok(Value::Nil),
         Reply::Nil | Reply::NilArray => Ok(Value::Boolean(false)),
         Reply::Boolean(is_true) if is_resp3 => Ok(Value::Boolean(*is_true)),
@@ -54,10 +51,19 @@ pub(crate) fn to_lua(native: &Native<'_>, reply: &Reply, is_resp3: bool) -> Resu
             native.new_record("map", Value::Table(table))
         }
         Reply::Packed(packed) => part_to_lua(native, packed.head(), &mut packed.parts(), is_resp3),
-        Reply::Array(parts) | Reply::Set(parts) => array(parts.len(), &mut parts.iter()),
+        Reply::Array(parts) | Reply::Set(parts) => native.new_array(parts.iter().map(element)),
         Reply::Map(pairs) => {
-            array(2 * pairs.len(), &mut pairs.iter().flat_map(|(name, value)| [name, value]))
+            native.new_array(pairs.iter().flat_map(|(name, value)| [name, value]).map(element))
         }
+    }
+}
+
+/// Like [`to_lua`], but for an element of an array.
+#[inline]
+fn element_of<'r>(native: &Native<'_>, reply: &'r Reply, is_resp3: bool) -> Result<Element<'r>> {
+    match reply {
+        Reply::Bulk(bytes) => native.new_element(bytes),
+        other => to_lua(native, other, is_resp3).map(Either::Right),
     }
 }
 
@@ -74,17 +80,16 @@ fn part_to_lua(
     is_resp3: bool,
 ) -> Result<Value> {
     match head {
-        ReplyPart::Bulk(bytes) => native.new_string(bytes),
         ReplyPart::Array(_) | ReplyPart::Set(_) | ReplyPart::Map(_)
             if !is_resp3 || matches!(head, ReplyPart::Array(_)) =>
         {
-            let table = native.lua.create_table_with_capacity(head.elements(), 0)?;
-            for index in 1..=head.elements() {
-                native.spend(1)?;
-                let part = rest.next().expect("a packed reply has all its elements");
-                table.raw_seti(index, part_to_lua(native, part, rest, is_resp3)?)?;
-            }
-            Ok(Value::Table(table))
+            native.spend(1)?;
+            native.new_array((0..head.elements()).map(|_| {
+                match rest.next().expect("a packed reply has all its elements") {
+                    ReplyPart::Bulk(bytes) => native.new_element(bytes),
+                    part => part_to_lua(native, part, rest, is_resp3).map(Either::Right),
+                }
+            }))
         }
         _ => to_lua(native, &Reply::from_parts(head, rest), is_resp3),
     }
@@ -161,7 +166,8 @@ impl Conversion<'_> {
             })?;
             return Ok(Reply::Map(pairs));
         }
-        let mut parts = Vec::new();
+        // The length of a table with holes can be far greater than its number of elements.
+        let mut parts = Vec::with_capacity(table.raw_len().min(MAX_RESERVED_PARTS));
         if has_names && let Value::Table(set) = table.raw_get("set")? {
             self.native.for_each(&set, |member, _: bool| {
                 parts.push(self.value(&member, depth)?);
@@ -169,12 +175,11 @@ impl Conversion<'_> {
             })?;
             return Ok(Reply::Set(parts));
         }
-        loop {
-            match table.raw_get(parts.len() + 1)? {
-                Value::Nil => return Ok(Reply::Array(parts)),
-                part => parts.push(self.value(&part, depth)?),
-            }
-        }
+        table.for_each_value(|part: Value| {
+            parts.push(self.value(&part, depth)?);
+            Ok(())
+        })?;
+        Ok(Reply::Array(parts))
     }
 }
 

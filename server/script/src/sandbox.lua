@@ -21,11 +21,14 @@ local globals = {
 -- global: Lua 5.1 inserts the key even then, which can rehash all globals in every run.
 local has_keys, has_arguments = false, false
 
+-- Whether the running source is a library of functions.
+local is_library = false
+
 -- Sets `KEYS` and `ARGV` to empty tables if they are nil. This is deferred until a script accesses
 -- them, because allocating and collecting a table is a large part of a short run. A library's
 -- functions receive both as arguments instead, and have no such globals.
 local function add_empty_arguments()
-  if helpers.rank then return end
+  if is_library then return end
   has_keys, has_arguments = true, true
   globals.KEYS, globals.ARGV = rawget(globals, "KEYS") or {}, rawget(globals, "ARGV") or {}
 end
@@ -82,10 +85,6 @@ end
 local function pack(...) return { count = select("#", ...), ... } end
 local function packed_call(body, ...) return pack(body(...)) end
 
-function helpers.with_one_result(script)
-  return function() return (script()) end
-end
-
 function globals.pcall(...)
   local is_ok, result = pcall(packed_call, ...)
   if is_ok then return true, unpack(result, 1, result.count) end
@@ -112,7 +111,7 @@ function redis.acl_check_cmd(...) return redis.call("acl.check", ...) == 1 end
 
 -- Replacements for functions that would leak memory addresses or information about other scripts
 
--- `tostring` prints per-run sequence numbers instead of addresses. `helpers.run` resets `numbers`.
+-- `tostring` prints per-run sequence numbers instead of addresses. Each run resets `numbers`.
 local numbers, count
 
 function globals.tostring(...)
@@ -231,22 +230,41 @@ function globals.loadstring(source, name) return helpers.loadstring(source, name
 
 -- Running a script
 
-local xpcall, locate = xpcall, helpers.locate
+-- `build.rs` adds `call_with_handler` to Lua.
+local call_with_handler, locate = call_with_handler, helpers.locate
 
--- Runs a wrapped source, and returns whether it succeeded, followed by its result or its error.
--- `keys` and `arguments` are nil if they are empty. `rank` is set for the call of a function, which
--- also returns the result of `helpers.end_call`.
-function helpers.run(source, keys, arguments, rank)
-  if rank then keys, arguments = keys or {}, arguments or {} end
-  -- Set each flag first, because a limit can abort the run after any instruction.
-  if keys then has_keys = true end
-  if arguments then has_arguments = true end
-  if has_keys then globals.KEYS = keys end
-  if has_arguments then globals.ARGV = arguments end
-  has_keys, has_arguments = keys ~= nil, arguments ~= nil
-  helpers.rank, numbers = rank or false, nil
-  if not rank then return xpcall(source, locate) end
-  local is_ok, result = xpcall(source, locate)
+-- Runs a script, and returns whether it succeeded, followed by its result or its error. `keys` and
+-- `arguments` are nil if they are empty.
+function helpers.run_script(script, keys, arguments)
+  is_library, numbers = false, nil
+  -- A limit can abort the run after any instruction, so a flag is set before its global, and
+  -- cleared after it.
+  if keys then
+    has_keys = true
+    globals.KEYS = keys
+  elseif has_keys then
+    globals.KEYS = nil
+    has_keys = false
+  end
+  if arguments then
+    has_arguments = true
+    globals.ARGV = arguments
+  elseif has_arguments then
+    globals.ARGV = nil
+    has_arguments = false
+  end
+  return call_with_handler(locate, script)
+end
+
+-- Like `run_script`, but for a source that `functions.lua` has made from a library. The third
+-- result is that of `helpers.end_call`.
+function helpers.run_library(source, keys, arguments, rank)
+  is_library, numbers = true, nil
+  if has_keys or has_arguments then
+    globals.KEYS, globals.ARGV = nil, nil
+    has_keys, has_arguments = false, false
+  end
+  local is_ok, result = call_with_handler(locate, source, keys or {}, arguments or {}, rank)
   return is_ok, result, helpers.end_call()
 end
 
@@ -260,7 +278,7 @@ getmetatable("").__metatable = view { __index = globals.string }
 globals._G = view(globals)
 setmetatable(globals, {
   __index = function(t, name)
-    if t == globals and (name == "KEYS" or name == "ARGV") and not helpers.rank then
+    if t == globals and (name == "KEYS" or name == "ARGV") and not is_library then
       add_empty_arguments()
       return globals[name]
     end

@@ -6,10 +6,10 @@ use std::cell::Cell;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-use mlua::{Error, IntoLuaMulti, Result, Table, Value};
+use mlua::{Either, Error, IntoLua, IntoLuaMulti, Result, Table, Value};
 
 use crate::limits::{Limit, MAX_NESTING};
-use crate::native::{Library, Native, TYPICAL_OUTPUT_BYTES, as_number, type_name};
+use crate::native::{Element, Library, Native, TYPICAL_OUTPUT_BYTES, as_number, type_name};
 use crate::numbers;
 
 /// The bytes that have a two-character escape, each with the character that follows the backslash.
@@ -48,7 +48,7 @@ pub(super) fn add(cjson: &Library<'_>, settings: &SharedSettings) -> Result<()> 
         let first = decoder.token()?;
         let value = decoder.value(first, 0)?;
         match decoder.token()? {
-            Token::End => Ok(value),
+            Token::End => value.into_lua(native.lua),
             other => Err(decoder.unexpected("the end", &other)),
         }
     })
@@ -88,6 +88,12 @@ impl Encoder<'_> {
 
     fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
         match (value, as_number(value)) {
+            // An integer that needs no rounding is common, and much cheaper to format.
+            (Value::Integer(number), _)
+                if number.unsigned_abs() < 10_u64.pow(self.settings.digits as u32) =>
+            {
+                self.put(itoa::Buffer::new().format(*number))
+            }
             (_, Some(number)) if number.is_finite() => {
                 self.put(numbers::format_significant(number, self.settings.digits as i32))
             }
@@ -134,16 +140,33 @@ impl Encoder<'_> {
             return Err(self.native.meter.abort(Limit::Nesting));
         }
         self.ancestors.push(address);
+        let native = self.native;
+        let mut entries = 0;
+        if !native
+            .for_each_unless_array(table, |key, it| self.entry(&key, &it, depth, &mut entries))?
+        {
+            if let Some(length) = self.array_length(table)? {
+                return self.array(table, length, depth);
+            }
+            native.for_each(table, |key, it| self.entry(&key, &it, depth, &mut entries))?;
+        }
+        self.put(if entries == 0 { "{}" } else { "}" })
+    }
+
+    /// Returns the length of the array as which a table is encoded, or `None` for an object.
+    fn array_length(&self, table: &Table) -> Result<Option<usize>> {
         let Some((entries, length @ 1..=0x7fff_ffff)) = self.native.len_and_max_index(table)?
         else {
-            return self.object(table, depth);
+            return Ok(None);
         };
-        if self.settings.is_sparse(entries, length) {
-            if self.settings.converts_sparse == Switch::On {
-                return self.object(table, depth);
-            }
-            return Err(self.native.error("Cannot serialise table: excessively sparse array"));
+        match (self.settings.is_sparse(entries, length), self.settings.converts_sparse) {
+            (false, _) => Ok(Some(length)),
+            (true, Switch::On) => Ok(None),
+            (true, _) => Err(self.native.error("Cannot serialise table: excessively sparse array")),
         }
+    }
+
+    fn array(&mut self, table: &Table, length: usize, depth: usize) -> Result<()> {
         for index in 1..=length {
             self.put(if index == 1 { "[" } else { "," })?;
             self.value(&table.raw_get(index)?, depth)?;
@@ -151,32 +174,29 @@ impl Encoder<'_> {
         self.put("]")
     }
 
-    fn object(&mut self, table: &Table, depth: usize) -> Result<()> {
-        self.put("{")?;
-        let mut separator = "";
-        self.native.for_each(table, |key, value| {
-            self.put(std::mem::replace(&mut separator, ","))?;
-            match &key {
-                Value::String(text) => self.string(&text.as_bytes())?,
-                Value::Integer(_) | Value::Number(_) => {
-                    self.put("\"")?;
-                    self.value(&key, depth)?;
-                    self.put("\"")?;
-                }
-                _ => {
-                    return Err(self.cannot_serialize(&key, "table key must be a number or string"));
-                }
+    /// Writes an entry of an object, and counts it. The first entry also opens the object.
+    fn entry(&mut self, key: &Value, value: &Value, depth: usize, count: &mut usize) -> Result<()> {
+        self.put(if *count == 0 { "{" } else { "," })?;
+        *count += 1;
+        match key {
+            Value::String(text) => self.string(&text.as_bytes())?,
+            Value::Integer(_) | Value::Number(_) => {
+                self.put("\"")?;
+                self.value(key, depth)?;
+                self.put("\"")?;
             }
-            self.put(":")?;
-            self.value(&value, depth)
-        })?;
-        self.put("}")
+            _ => return Err(self.cannot_serialize(key, "table key must be a number or string")),
+        }
+        self.put(":")?;
+        self.value(value, depth)
     }
 }
 
-enum Token {
+enum Token<'a> {
     /// One of `{}[]:,`.
     Punctuation(u8),
+    String(Element<'a>),
+    /// A number, a boolean or null.
     Scalar(Value),
     End,
     /// A malformed token, with a description of the problem.
@@ -192,8 +212,8 @@ struct Decoder<'a> {
     token_start: usize,
 }
 
-impl Decoder<'_> {
-    fn unexpected(&self, expected: &str, token: &Token) -> Error {
+impl<'a> Decoder<'a> {
+    fn unexpected(&self, expected: &str, token: &Token<'_>) -> Error {
         let found = match token {
             Token::Punctuation(b'{') => "T_OBJ_BEGIN",
             Token::Punctuation(b'}') => "T_OBJ_END",
@@ -201,7 +221,7 @@ impl Decoder<'_> {
             Token::Punctuation(b']') => "T_ARR_END",
             Token::Punctuation(b':') => "T_COLON",
             Token::Punctuation(_) => "T_COMMA",
-            Token::Scalar(Value::String(_)) => "T_STRING",
+            Token::String(_) => "T_STRING",
             Token::Scalar(Value::Number(_)) => "T_NUMBER",
             Token::Scalar(Value::Boolean(_)) => "T_BOOLEAN",
             Token::Scalar(_) => "T_NULL",
@@ -213,9 +233,10 @@ impl Decoder<'_> {
     }
 
     /// Parses the value that starts with the token `first`, inside `depth` arrays or objects.
-    fn value(&mut self, first: Token, depth: usize) -> Result<Value> {
+    fn value(&mut self, first: Token<'a>, depth: usize) -> Result<Element<'a>> {
         let (close, after_entry) = match first {
-            Token::Scalar(value) => return Ok(value),
+            Token::String(text) => return Ok(text),
+            Token::Scalar(value) => return Ok(Either::Right(value)),
             Token::Punctuation(b'[') => (b']', "comma or array end"),
             Token::Punctuation(b'{') => (b'}', "comma or object end"),
             other => return Err(self.unexpected("value", &other)),
@@ -226,10 +247,10 @@ impl Decoder<'_> {
         let table = self.native.lua.create_table()?;
         let mut token = self.token()?;
         if matches!(token, Token::Punctuation(mark) if mark == close) {
-            return Ok(Value::Table(table));
+            return Ok(Either::Right(Value::Table(table)));
         }
         for index in 1.. {
-            let mut key = Value::Integer(index);
+            let mut key = Either::Right(Value::Integer(index));
             if close == b'}' {
                 key = self.key(token)?;
                 token = self.token()?;
@@ -241,7 +262,7 @@ impl Decoder<'_> {
                 other => return Err(self.unexpected(after_entry, &other)),
             };
         }
-        Ok(Value::Table(table))
+        Ok(Either::Right(Value::Table(table)))
     }
 
     /// Returns the error for a table that is nested too deeply. If Redis would reject the text too,
@@ -252,7 +273,7 @@ impl Decoder<'_> {
             match self.token()? {
                 Token::Punctuation(b'[' | b'{') => depth += 1,
                 Token::Punctuation(b']' | b'}') => depth = depth.saturating_sub(1),
-                Token::Punctuation(_) | Token::Scalar(_) => {}
+                Token::Punctuation(_) | Token::String(_) | Token::Scalar(_) => {}
                 Token::End | Token::Invalid(_) => {
                     return Ok(self.native.meter.abort(Limit::Nesting));
                 }
@@ -264,8 +285,8 @@ impl Decoder<'_> {
     }
 
     /// Parses an object key and the colon after it.
-    fn key(&mut self, token: Token) -> Result<Value> {
-        let Token::Scalar(key @ Value::String(_)) = token else {
+    fn key(&mut self, token: Token<'a>) -> Result<Element<'a>> {
+        let Token::String(key) = token else {
             return Err(self.unexpected("object key string", &token));
         };
         match self.token()? {
@@ -274,7 +295,7 @@ impl Decoder<'_> {
         }
     }
 
-    fn token(&mut self) -> Result<Token> {
+    fn token(&mut self) -> Result<Token<'a>> {
         self.native.spend(1)?;
         while let Some(b' ' | b'\t' | b'\r' | b'\n') = self.text.get(self.at) {
             self.at += 1;
@@ -326,7 +347,7 @@ impl Decoder<'_> {
     }
 
     /// Parses the string whose opening quote is at the current position.
-    fn string(&mut self) -> Result<Token> {
+    fn string(&mut self) -> Result<Token<'a>> {
         let mut out = Vec::new();
         self.at += 1;
         let problem = loop {
@@ -336,14 +357,14 @@ impl Decoder<'_> {
             if out.is_empty() && rest.get(plain) == Some(&b'"') {
                 self.native.check_string_size(plain)?;
                 self.at += plain + 1;
-                return self.native.new_string(&rest[..plain]).map(Token::Scalar);
+                return self.native.new_element(&rest[..plain]).map(Token::String);
             }
             self.native.append(&mut out, &rest[..plain])?;
             self.at += plain;
             self.at += match &rest[plain..] {
                 [b'"', ..] => {
                     self.at += 1;
-                    return self.native.new_string(out).map(Token::Scalar);
+                    return self.native.new_string(out).map(Either::Right).map(Token::String);
                 }
                 escape @ [b'\\', b'u', ..] => {
                     let Some(character) = decode_unicode_escape(escape) else {

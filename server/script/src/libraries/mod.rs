@@ -15,9 +15,9 @@ mod structs;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use bytes::BytesMut;
 use mlua::{Lua, Result, Table};
 
+use crate::arguments::Arguments;
 use crate::limits::Limit;
 use crate::meter::Meter;
 use crate::native::Library;
@@ -40,9 +40,8 @@ pub(crate) struct RunState {
     first_random: Cell<u64>,
     /// The settings of the global `cjson` table.
     json: json::SharedSettings,
-    /// The buffer into which `redis.call` copies short arguments. Its memory is reused once all
-    /// arguments in it have been dropped.
-    argument_buffer: RefCell<BytesMut>,
+    /// Copies the arguments of `redis.call` out of Lua.
+    arguments: RefCell<Arguments>,
     /// The number of runs so far.
     runs: Cell<u64>,
 }

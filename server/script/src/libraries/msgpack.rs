@@ -1,9 +1,9 @@
 //! The `cmsgpack` library: MessagePack without its binary and extension types.
 
-use mlua::{MultiValue, Result, Table, Value};
+use mlua::{Either, IntoLua, MultiValue, Result, Table, Value};
 
 use crate::limits::{Limit, MAX_NESTING};
-use crate::native::{Library, Native, TYPICAL_OUTPUT_BYTES};
+use crate::native::{Element, Library, Native, TYPICAL_OUTPUT_BYTES};
 
 /// The maximum nesting depth when packing. As in Redis, deeper tables are packed as nil.
 const MAX_PACK_DEPTH: usize = 16;
@@ -94,21 +94,27 @@ impl Packer<'_> {
 
     /// Writes a table as an array if its keys are exactly 1 to n, and as a map otherwise.
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
-        if let Some((entries, greatest)) = self.native.len_and_max_index(table)?
-            && entries == greatest
-        {
-            self.put_header(entries, (0x90, 16), 0xdc)?;
-            return (1..=entries).try_for_each(|index| self.value(&table.raw_get(index)?, depth));
+        let (native, start) = (self.native, self.out.len());
+        let mut entries = 0;
+        let mut write_entry = |packer: &mut Self, key: Value, value: Value| {
+            entries += 1;
+            packer.value(&key, depth)?;
+            packer.value(&value, depth)
+        };
+        if !native.for_each_unless_array(table, |key, value| write_entry(self, key, value))? {
+            if let Some((length, greatest)) = native.len_and_max_index(table)?
+                && length == greatest
+            {
+                self.put_header(length, (0x90, 16), 0xdc)?;
+                return (1..=length)
+                    .try_for_each(|index| self.value(&table.raw_get(index)?, depth));
+            }
+            native.for_each(table, |key, value| write_entry(self, key, value))?;
+        } else if entries == 0 {
+            return self.put_header(0, (0x90, 16), 0xdc);
         }
 
-        // Count the entries while writing them, and then move the header in front of them.
-        let start = self.out.len();
-        let mut entries = 0;
-        self.native.for_each(table, |key, value| {
-            entries += 1;
-            self.value(&key, depth)?;
-            self.value(&value, depth)
-        })?;
+        // The number of entries is only known now, so move the header in front of them.
         let end = self.out.len();
         self.put_header(entries, (0x80, 16), 0xde)?;
         let header_bytes = self.out.len() - end;
@@ -134,7 +140,7 @@ fn unpack(native: &Native<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
     let mut unpacker = Unpacker { native, rest };
     let mut results = MultiValue::new();
     while !unpacker.rest.is_empty() && (is_all || (results.len() as i64) < limit) {
-        native.add_result(&mut results, unpacker.value(0)?)?;
+        native.add_result(&mut results, unpacker.value(0)?.into_lua(native.lua)?)?;
     }
     match unpacker.rest.len() {
         _ if is_all => {}
@@ -172,10 +178,10 @@ impl<'a> Unpacker<'a> {
     }
 
     /// Reads one value. `depth` is the number of arrays and maps that enclose it.
-    fn value(&mut self, depth: usize) -> Result<Value> {
+    fn value(&mut self, depth: usize) -> Result<Element<'a>> {
         self.native.spend(1)?;
         let code = self.number(1)? as u8;
-        Ok(Value::Number(match code {
+        Ok(Either::Right(Value::Number(match code {
             0x00..=0x7f | 0xe0..=0xff => code.cast_signed().into(),
             0xca => f32::from_bits(self.number(4)? as u32).into(),
             0xcb => f64::from_bits(self.number(8)?),
@@ -186,15 +192,15 @@ impl<'a> Unpacker<'a> {
                 let unused = 64 - 8 * bytes;
                 ((self.number(bytes)? << unused).cast_signed() >> unused) as f64
             }
-            NIL => return Ok(Value::Nil),
-            0xc2 | 0xc3 => return Ok(Value::Boolean(code == 0xc3)),
+            NIL => return Ok(Either::Right(Value::Nil)),
+            0xc2 | 0xc3 => return Ok(Either::Right(Value::Boolean(code == 0xc3))),
             0xa0..=0xbf | 0xd9..=0xdb => {
                 let length = self.length(code)?;
-                return self.native.new_string(self.take(length)?);
+                return self.native.new_element(self.take(length)?);
             }
-            0x80..=0x9f | 0xdc..=0xdf => return self.table(code, depth + 1),
+            0x80..=0x9f | 0xdc..=0xdf => return self.table(code, depth + 1).map(Either::Right),
             _ => return Err(self.native.error("Bad data format in input.")),
-        }))
+        })))
     }
 
     /// Reads the array or map whose type code, `code`, has just been consumed.
@@ -205,10 +211,13 @@ impl<'a> Unpacker<'a> {
         let table = self.native.lua.create_table()?;
         let is_map = matches!(code, ..0x90 | 0xde..);
         for index in 1..=self.length(code)? {
-            let key = if is_map { self.value(depth)? } else { Value::Number(index as f64) };
-            match key {
-                Value::Nil => return Err(self.native.error("table index is nil")),
-                Value::Number(number) if number.is_nan() => {
+            if !is_map {
+                table.raw_seti(index as usize, self.value(depth)?)?;
+                continue;
+            }
+            match self.value(depth)? {
+                Either::Right(Value::Nil) => return Err(self.native.error("table index is nil")),
+                Either::Right(Value::Number(number)) if number.is_nan() => {
                     return Err(self.native.error("table index is NaN"));
                 }
                 key => table.raw_set(key, self.value(depth)?)?,

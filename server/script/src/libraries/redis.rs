@@ -6,7 +6,7 @@
 
 use std::rc::Rc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use mlua::{LightUserData, Result, Value};
 use model::commands::REDIS_VERSION;
 use model::transaction::{CommandCallback, Reply};
@@ -15,8 +15,8 @@ use smallvec::SmallVec;
 
 use super::RunState;
 use super::errors::coded_error;
-use crate::native::{Library, Native, as_number};
-use crate::{numbers, replies};
+use crate::native::{Library, Native};
+use crate::replies;
 
 const CONSTANTS: [(&str, i64); 10] = [
     ("REDIS_VERSION_NUM", 0x07_04_00),
@@ -38,12 +38,8 @@ const PROTECTED: LightUserData = LightUserData(std::ptr::dangling_mut());
 
 const WRONG_ARGUMENTS: &str = "ERR wrong number or type of arguments";
 
-/// Command arguments of up to `MAX_SHORT_ARG_BYTES` share buffers of `ARG_BUFFER_BYTES`.
-const MAX_SHORT_ARG_BYTES: usize = 128;
-const ARG_BUFFER_BYTES: usize = 1024;
-
 /// The name and the arguments of a command.
-type CommandArgs = SmallVec<Bytes, 8>;
+type CommandArgs = SmallVec<Bytes, 16>;
 
 scoped_tls_hkt::scoped_thread_local!(static mut COMMANDS: for<'a> &'a mut CommandCallback<'a>);
 
@@ -133,15 +129,11 @@ fn convert_args(
     skipped: usize,
     args: &mut CommandArgs,
 ) -> Result<bool> {
-    let buffer = &mut *state.argument_buffer.borrow_mut();
+    let copier = &mut *state.arguments.borrow_mut();
     let mut bytes = 0;
     args.reserve(native.arguments.len());
     for argument in native.arguments.iter().skip(skipped) {
-        let arg = match (argument, as_number(argument)) {
-            (Value::String(string), _) => copy_arg(&string.as_bytes(), buffer),
-            (_, Some(number)) => numbers::format_argument(number).into(),
-            _ => return Ok(false),
-        };
+        let Some(arg) = copier.copy(argument, native.meter.collections()) else { return Ok(false) };
         bytes += arg.len();
         // `check_string_size` accepts a quarter of the memory limit, so the arguments may use three
         // quarters in total. This leaves space for the longest allowed string and other arguments.
@@ -150,19 +142,6 @@ fn convert_args(
     }
     native.spend_bytes(bytes)?;
     Ok(true)
-}
-
-/// Copies an argument out of Lua's memory, into `buffer` if it is short.
-#[inline]
-fn copy_arg(arg: &[u8], buffer: &mut BytesMut) -> Bytes {
-    if arg.len() > MAX_SHORT_ARG_BYTES {
-        return Bytes::copy_from_slice(arg);
-    }
-    if buffer.capacity() < arg.len() && !buffer.try_reclaim(arg.len()) {
-        *buffer = BytesMut::with_capacity(ARG_BUFFER_BYTES);
-    }
-    buffer.extend_from_slice(arg);
-    buffer.split().freeze()
 }
 
 fn error_reply(native: &Native<'_>) -> Result<Value> {

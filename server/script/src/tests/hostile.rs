@@ -285,7 +285,7 @@ fn huge_counts_are_errors() {
 fn nothing_outside_of_the_sandbox_is_reachable() {
     let mut scripts = scripts();
     let names = "io package require module debug load loadfile dofile setfenv \
-        getfenv newproxy coroutine print gcinfo";
+        getfenv newproxy coroutine print gcinfo call_with_handler";
     for name in names.split(' ') {
         for source in [format!("return {name}"), format!("loadstring('return {name}')()")] {
             let found = run(&mut scripts, &source);

@@ -203,3 +203,14 @@ fn decoders_survive_any_input() {
         prop_assert_eq!(found, Ok(Reply::Integer(1)));
     });
 }
+
+#[test]
+fn encoders_tell_arrays_from_records_without_a_first_element() {
+    check(
+        r#"return cjson.encode{{}, {[2]=1}, {a=0}, {[0]=-7}} => '[{},[null,1],{"a":0},{"0":-7}]'
+        local t = cjson.decode(cjson.encode{[2]='b', [3]='c', a='a'}) return {t['2'], t['3'], t.a}
+        => ['b' 'c' 'a']
+        return cjson.encode{1e14 - 1, 1e14, -0.0 * #ARGV} => '[99999999999999,1e+14,-0]'
+        return cmsgpack.pack({}, {[2]=1}, {a=1}, {7}) => '<90><81><02><01><81><a1>a<01><91><07>'"#,
+    );
+}

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use model::transaction::{Interpreter, Purpose, Script};
+use model::transaction::{Interpreter, Purpose, Reply, Script};
 
 use super::{check, run, run_within, scripts, sha, show};
 use crate::Scripts;
+use crate::limits::STEP_TIME;
 
 #[test]
 fn results_become_replies() {
@@ -181,5 +182,38 @@ fn a_run_without_arguments_does_not_see_those_of_the_previous_run() {
     ] {
         let script = Script { sha: "", source, purpose: Purpose::Eval, keys, arguments };
         assert_eq!(show(&scripts.run(script, &mut super::command).unwrap()), expected);
+    }
+}
+
+/// The strings are garbage after each call, so later ones reuse their addresses.
+#[test]
+fn call_passes_the_right_strings_across_collections() {
+    let source = "for i = 1, 3000 do
+          local text = ('x'):rep(100) .. i
+          local reply = redis.call('echo', text, text)
+          assert(reply[1] == text and reply[2] == text)
+        end";
+    let mut scripts = scripts();
+    assert_eq!(run(&mut scripts, source), "nil");
+    assert!(scripts.machine.take().unwrap().meter.collections() > 3);
+}
+
+#[test]
+fn only_the_first_of_many_results_is_kept() {
+    check("local t = {} for i = 1, 7999 do t[i] = i end return unpack(t) => 1");
+}
+
+#[test]
+fn starting_a_run_takes_few_steps() {
+    let library = b"redis.register_function('f', function() end)";
+    let call = Purpose::Call { rank: 0, command: &[], began_ms: 0 };
+    for (source, purpose, max_steps) in [(&b""[..], Purpose::Eval, 22), (library, call, 55)] {
+        let mut scripts = scripts();
+        let script = Script { sha: "", source, purpose, keys: &[], arguments: &[] };
+        for _ in 0..1000 {
+            assert_eq!(scripts.run(script, &mut super::command), Ok(Reply::Nil));
+        }
+        let time = scripts.take_cpu_time();
+        assert!(time < 1000 * max_steps * STEP_TIME, "{purpose:?}: {time:?}");
     }
 }
