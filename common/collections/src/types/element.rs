@@ -74,7 +74,16 @@ pub enum Element<'a> {
     },
 }
 
-impl Element<'_> {
+impl<'a> Element<'a> {
+    /// Returns the bytes of each element, or `None` unless all are [members](Element::Member).
+    pub(super) fn members(elements: &[Self]) -> Option<Vec<&'a [u8]>> {
+        let member = |element: &Self| match *element {
+            Element::Member(member) => Some(member),
+            _ => None,
+        };
+        elements.iter().map(member).collect()
+    }
+
     /// Calls `each` with every name and value in the element.
     pub fn for_each_string(&self, mut each: impl FnMut(&[u8])) {
         match *self {

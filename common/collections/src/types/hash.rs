@@ -20,8 +20,8 @@ use std::ops::Range;
 
 use super::pager::{PageCursor, PageResult, PageSink};
 use super::{CollectionType, Element, ItemType, hashed};
-use crate::collection::{Collection, Contents};
-use crate::entry::{Entries, Entry};
+use crate::collection::Collection;
+use crate::entry::Entry;
 use crate::journal::Journaled;
 use crate::splice::Splice;
 use crate::tree::{DetachedNodes, MAX_LEAF_BYTES, Tree};
@@ -72,6 +72,25 @@ impl CollectionType for Hash {
             from.position = next;
         }
         Ok(Some(from))
+    }
+
+    fn add_elements(&mut self, elements: &[Element<'_>]) -> bool {
+        let fields = elements.iter().map(|element| match *element {
+            Element::Field(field, value, _) => Some((field, value)),
+            _ => None,
+        });
+        let Some(fields) = fields.collect::<Option<Vec<_>>>() else { return false };
+        if self.entries.is_empty() && hashed::are_distinct(fields.iter().map(|it| it.0)) {
+            self.fill(&fields);
+        } else if !fields.into_iter().all(|(field, value)| self.insert(field, value)) {
+            return false;
+        }
+        for element in elements {
+            if let Element::Field(field, _, deadline_ms @ Some(_)) = *element {
+                self.set_deadline(field, deadline_ms);
+            }
+        }
+        true
     }
 
     fn decode_entry(entry: Entry<'_>) -> Option<Element<'_>> {
@@ -244,7 +263,6 @@ impl Hash {
 
         // The hash stays packed if it fits into a leaf or all its fields and values are short,
         // unless it has too many fields. `self.is_short` caches the result of scanning them.
-        let is_short = |(field, value): (&[u8], &[u8])| field.len().max(value.len()) <= SHORT_BYTES;
         let fits_a_leaf = self.entries.bytes() + new_bytes <= MAX_LEAF_BYTES;
         self.is_short = new_bytes <= SHORT_BYTES
             && (self.is_short || (!fits_a_leaf && self.entries.packed().pairs().all(is_short)));
@@ -254,11 +272,32 @@ impl Hash {
     }
 
     fn convert_to_tree(&mut self) {
-        let fields: Vec<_> = self.fields().collect();
-        let mut packed = Vec::new();
-        hashed::pack_section(FIELDS, fields.len(), |at| fields[at], &mut packed);
-        self.entries.replace_with_sorted_tree(&packed);
+        let entries = tree_entries(&Vec::from_iter(self.fields()));
+        self.entries.replace_with_sorted_tree(&entries);
     }
+
+    /// Stores distinct `fields` in an empty hash, in one pass.
+    fn fill(&mut self, fields: &[(&[u8], &[u8])]) {
+        // Each of an entry's two lengths takes at least one byte.
+        let bytes: usize = fields.iter().map(|(field, value)| 2 + field.len() + value.len()).sum();
+        self.is_short = fields.iter().copied().all(is_short);
+        if fields.len() <= MAX_PACKED_FIELDS && (bytes <= MAX_LEAF_BYTES || self.is_short) {
+            self.entries.splice(0..0, fields.iter().map(|(field, value)| Entry::new(field, value)));
+        } else {
+            self.entries.replace_with_sorted_tree(&tree_entries(fields));
+        }
+    }
+}
+
+fn is_short((field, value): (&[u8], &[u8])) -> bool {
+    field.len().max(value.len()) <= SHORT_BYTES
+}
+
+/// Packs the entries of the tree form for distinct `fields`.
+fn tree_entries(fields: &[(&[u8], &[u8])]) -> Vec<u8> {
+    let mut packed = Vec::new();
+    hashed::pack_section(FIELDS, fields.len(), |at| fields[at], &mut packed);
+    packed
 }
 
 /// Methods for field deadlines, which are measured on the replicated clock.
@@ -591,62 +630,6 @@ fn set_item_ms(entries: &mut Collection, deadline_ms: u64) {
     }
 }
 
-/// The number of 64-bit words in the Bloom filter of `HashBuilder`. This gives 16 bits per field of
-/// the largest packed hash.
-const FILTER_WORDS: usize = MAX_PACKED_FIELDS / 4;
-
-/// Builds a hash efficiently, with the same result as [inserting](Hash::insert) each field.
-/// While a hash is packed, each of those inserts would scan and copy all earlier fields.
-#[derive(Debug)]
-pub struct HashBuilder {
-    /// The fields so far in packed form, as long as they are few and short.
-    packed: Vec<u8>,
-    count: usize,
-    /// A Bloom filter with one bit per packed field. A field whose bit is clear is known to be new.
-    filter: [u64; FILTER_WORDS],
-    /// The hash that holds all fields once the fast path no longer applies.
-    hash: Option<Hash>,
-}
-
-impl Default for HashBuilder {
-    fn default() -> Self {
-        HashBuilder { packed: Vec::new(), count: 0, filter: [0; FILTER_WORDS], hash: None }
-    }
-}
-
-impl HashBuilder {
-    /// See [`Hash::insert`].
-    pub fn insert(&mut self, field: &[u8], value: &[u8]) -> bool {
-        let fits = self.hash.is_none()
-            && self.count < MAX_PACKED_FIELDS
-            && field.len().max(value.len()) <= SHORT_BYTES;
-        if !fits || self.has_seen(field) {
-            return self.hash().insert(field, value);
-        }
-        Entry::new(field, value).pack(&mut self.packed);
-        self.count += 1;
-        true
-    }
-
-    /// Returns the hash with the fields inserted so far.
-    pub fn hash(&mut self) -> &mut Hash {
-        let packed = &mut self.packed;
-        self.hash
-            .get_or_insert_with(|| Hash::of(Contents::Packed(std::mem::take(packed).into()).into()))
-    }
-
-    /// Adds a field to the filter, and returns whether it is already among the packed fields. They
-    /// are scanned only if the filter cannot rule that out.
-    fn has_seen(&mut self, field: &[u8]) -> bool {
-        let hash = hashed::hash(field);
-        let word = &mut self.filter[(hash / u64::BITS) as usize % FILTER_WORDS];
-        let bit = 1 << (hash % u64::BITS);
-        let was_set = *word & bit != 0;
-        *word |= bit;
-        was_set && Entries(&self.packed).find_key(field).is_some()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -672,24 +655,6 @@ mod tests {
             assert_eq!(hash.deadlines().unwrap().item_ms(), 0, "{first_ms}, {second_ms}");
             let field_ms = hash.deadline_ms(b"field").unwrap();
             assert_eq!(field_ms.cast_signed(), 60_000 + first_ms + second_ms);
-        }
-    }
-
-    #[test]
-    fn builder_matches_repeated_inserts() {
-        // Each case gives the number of fields, which field has a long value, and which repeats a
-        // name.
-        let cases =
-            [(9, 4, 0), (400, 300, 0), (400, 0, 300), (512, 0, 0), (513, 0, 0), (520, 0, 518)];
-        for (count, long, repeated) in cases {
-            let mut builder = HashBuilder::default();
-            let mut twin = Hash::default();
-            for number in 1..=count {
-                let field = if number == repeated { 7 } else { number }.to_string().into_bytes();
-                let value = vec![number as u8; if number == long { 65 } else { 8 }];
-                assert_eq!(builder.insert(&field, &value), twin.insert(&field, &value));
-            }
-            assert!(builder.hash().entries.entries().eq(twin.entries.entries()), "{count}");
         }
     }
 }

@@ -73,6 +73,14 @@ pub(super) fn pack_section<'a>(
     }
 }
 
+/// Returns whether no member occurs twice.
+pub(super) fn are_distinct<'a>(members: impl Iterator<Item = &'a [u8]>) -> bool {
+    // Comparing hashes first is faster than comparing the members.
+    let mut keyed = Vec::from_iter(members.map(|member| (hash(member), member)));
+    keyed.sort_unstable();
+    keyed.array_windows().all(|[one, next]| one != next)
+}
+
 /// Returns the hash by which members are primarily sorted.
 pub(super) fn hash(member: &[u8]) -> u32 {
     (xxh3_64(member) >> 32) as u32

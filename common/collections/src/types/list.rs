@@ -39,10 +39,8 @@ impl CollectionType for List {
         read_ranked_page(sink, self.range(from.rank()..self.len()).map(Element::Member), from)
     }
 
-    fn add_element(&mut self, element: Element<'_>) -> bool {
-        let Element::Member(element) = element else { return false };
-        self.push(End::Right, &[element]);
-        true
+    fn add_elements(&mut self, elements: &[Element<'_>]) -> bool {
+        Element::members(elements).map(|members| self.push(End::Right, &members)).is_some()
     }
 
     fn decode_entry(entry: Entry<'_>) -> Option<Element<'_>> {

@@ -2,6 +2,7 @@
 //! form. These layouts are part of the format of logs and checkpoints. `table.rs` has a row for each
 //! type.
 
+mod builder;
 mod element;
 mod hash;
 mod hashed;
@@ -18,8 +19,9 @@ use crate::collection::Collection;
 use crate::entry::Entry;
 use pager::PageResult;
 
+pub use builder::CollectionBuilder;
 pub use element::Element;
-pub use hash::{FieldDeadlines, Hash, HashBuilder};
+pub use hash::{FieldDeadlines, Hash};
 pub use list::{End, List};
 pub use pager::{PageCursor, PageSink};
 pub use set::Set;
@@ -45,9 +47,10 @@ pub trait CollectionType: Sized {
     /// Returns the cursor of the next page, if any.
     fn read_page<S: PageSink>(&self, from: PageCursor, sink: &mut S) -> PageResult<S>;
 
-    /// Adds an element from an RDB value. Returns `false` if it is a duplicate or of another kind.
-    /// Hashes and streams keep the default, because `RESTORE` needs a clock to build them.
-    fn add_element(&mut self, _element: Element<'_>) -> bool {
+    /// Adds a batch of elements for a [`CollectionBuilder`]. If the collection is empty, this must
+    /// not take quadratic time. Returns `false` if an element is a duplicate or of another kind.
+    /// Streams keep the default, because their elements need context.
+    fn add_elements(&mut self, _elements: &[Element<'_>]) -> bool {
         false
     }
 

@@ -54,8 +54,13 @@ impl CollectionType for Set {
         read_ranked_page(sink, self.range(from.rank()..self.len()).map(Element::Member), from)
     }
 
-    fn add_element(&mut self, element: Element<'_>) -> bool {
-        matches!(element, Element::Member(member) if self.insert(member))
+    fn add_elements(&mut self, elements: &[Element<'_>]) -> bool {
+        let Some(members) = Element::members(elements) else { return false };
+        if !self.is_empty() || !hashed::are_distinct(members.iter().copied()) {
+            return members.into_iter().all(|member| self.insert(member));
+        }
+        *self = Set::from_distinct(members);
+        true
     }
 
     fn decode_entry(entry: Entry<'_>) -> Option<Element<'_>> {

@@ -82,8 +82,17 @@ impl CollectionType for SortedSet {
         read_ranked_page(sink, members.map(|(member, score)| Element::Scored(member, score)), from)
     }
 
-    fn add_element(&mut self, element: Element<'_>) -> bool {
-        matches!(element, Element::Scored(member, score) if self.insert(member, score).is_none())
+    fn add_elements(&mut self, elements: &[Element<'_>]) -> bool {
+        let members = elements.iter().map(|element| match *element {
+            Element::Scored(member, score) => Some((member, score)),
+            _ => None,
+        });
+        let Some(members) = members.collect::<Option<Vec<_>>>() else { return false };
+        if !self.is_empty() || !hashed::are_distinct(members.iter().map(|it| it.0)) {
+            return members.into_iter().all(|(member, score)| self.insert(member, score).is_none());
+        }
+        *self = SortedSet::from_members(members);
+        true
     }
 
     fn decode_entry(entry: Entry<'_>) -> Option<Element<'_>> {

@@ -166,9 +166,9 @@ macro_rules! item_types {
                 match self { $(Self::$type(it) => it.read_page(from, sink),)* }
             }
 
-            /// See [`CollectionType::add_element`].
-            pub fn add_element(&mut self, element: Element<'_>) -> bool {
-                match self { $(Self::$type(it) => it.add_element(element),)* }
+            /// See [`CollectionType::add_elements`].
+            pub(super) fn add_elements(&mut self, elements: &[Element<'_>]) -> bool {
+                match self { $(Self::$type(it) => it.add_elements(elements),)* }
             }
 
             /// Returns the underlying collection.
@@ -266,7 +266,7 @@ mod tests {
         }
     }
 
-    /// Fails for a type that keeps the default `add_element` or `decode_entry` although its
+    /// Fails for a type that keeps the default `add_elements` or `decode_entry` although its
     /// elements need no context.
     #[test]
     fn added_elements_are_paged_and_decoded() {
@@ -279,8 +279,8 @@ mod tests {
                 ElementKind::Field | ElementKind::Stream => continue,
             };
             let mut typed = TypedCollection::of(item_type, Collection::default(), 0);
-            assert!(names.iter().all(|name| typed.add_element(element(name.as_bytes()))));
-            assert!(!typed.add_element(Element::Field(b"", b"", None)));
+            assert!(names.iter().all(|name| typed.add_elements(&[element(name.as_bytes())])));
+            assert!(!typed.add_elements(&[Element::Field(b"", b"", None)]));
             assert_eq!((typed.item_type(), typed.length()), (item_type, names.len()));
 
             let mut paged = Vec::new();

@@ -5,9 +5,8 @@
 use std::io::BufRead;
 
 use bytes::Bytes;
-use collections::Collection;
 use collections::types::{
-    CollectionType, Consumer, Group, HashBuilder, Stream, StreamId, TypedCollection,
+    CollectionBuilder, CollectionType, Consumer, Group, Stream, StreamId, TypedCollection,
 };
 use rdb::{Element, Error, Key, Payload, Snapshot, Value, ValueType, Visitor};
 
@@ -125,6 +124,8 @@ fn parse_restore_options(mut args: &[Bytes]) -> Result<(bool, Unit), Reply> {
 
 const BAD_FORMAT: Reply = Reply::static_error("ERR Bad data format");
 
+const DUPLICATE: Error = Error::Damaged("an element comes twice");
+
 /// The approximate overhead of an element in a collection, in addition to its strings.
 const ELEMENT_OVERHEAD_BYTES: usize = 16;
 
@@ -149,7 +150,7 @@ fn item_from_payload(draft: &mut Draft<'_>, payload: Payload<'_>) -> Result<Opti
     // Second pass: build the value.
     let mut add = |element: Element<'_>| value.add(draft, element).ok_or(Error::Stopped);
     payload.value(limit, &mut add).map_err(|_| BAD_FORMAT)?;
-    Ok(value.into_item())
+    value.into_item().map_err(|_| BAD_FORMAT)
 }
 
 /// Returns the reason why a key of the type `name` is skipped.
@@ -196,12 +197,13 @@ pub(crate) fn load_key(
         if let Element::Field(_, _, Some(ms)) = &mut element {
             *ms = hold(*ms);
         }
-        value.add(draft, element).ok_or(Error::Damaged("an element comes twice"))
+        value.add(draft, element).ok_or(DUPLICATE)
     };
     if !snapshot.value(limit, &mut add).map_err(|error| error.to_string())? {
         return unsupported(format!("an element has more than {limit} bytes"));
     }
-    let Some(item) = value.into_item() else { return Ok(LoadedKey::Absent) };
+    let item = value.into_item().map_err(|error| error.to_string())?;
+    let Some(item) = item else { return Ok(LoadedKey::Absent) };
     match draft.put(&name, Item { expires_ms, ..item }) {
         Err(Reply::Error(reason)) => unsupported(reason.escape_ascii().to_string()),
         other => other.map(|()| LoadedKey::Stored).map_err(|reply| format!("{reply:?}")),
@@ -237,20 +239,16 @@ impl Visitor for SizeCheck<'_, '_> {
 /// A value that is being built from the elements of an RDB payload.
 enum ValueBuilder {
     String(Bytes),
-    Hash(Box<HashBuilder>),
     Stream(Box<PartialStream>),
-    Other(Box<TypedCollection>),
+    Other(Box<CollectionBuilder>),
 }
 
 impl ValueBuilder {
     fn empty(value_type: &ValueType) -> Result<ValueBuilder, String> {
         Ok(match value_type {
             ValueType::Known(ItemType::String) => ValueBuilder::String(Bytes::new()),
-            ValueType::Known(ItemType::Hash) => ValueBuilder::Hash(Box::default()),
             ValueType::Known(ItemType::Stream) => ValueBuilder::Stream(Box::default()),
-            ValueType::Known(other) => {
-                ValueBuilder::Other(TypedCollection::of(*other, Collection::default(), 0).into())
-            }
+            ValueType::Known(other) => ValueBuilder::Other(CollectionBuilder::new(*other).into()),
             ValueType::Other(name) => return Err(lacks_type(name)),
         })
     }
@@ -264,23 +262,23 @@ impl ValueBuilder {
         }
     }
 
-    /// Adds an element. Returns `false` if it is a duplicate or does not fit the value's type.
+    /// Adds an element. Returns `false` if it or an earlier one is a duplicate or does not fit the
+    /// value's type. [`ValueBuilder::into_item`] reports those that are not detected here.
     fn add(&mut self, draft: &Draft<'_>, element: Element<'_>) -> bool {
         match (self, element) {
             (ValueBuilder::String(value), Element::Member(bytes)) => {
                 *value = Bytes::copy_from_slice(bytes);
             }
-            (ValueBuilder::Other(collection), _) => return collection.add_element(element),
-            (ValueBuilder::Hash(hash), Element::Field(name, value, expires_ms)) => {
-                match expires_ms.map(|ms| ms.min(MAX_EXPIRY_MS.cast_unsigned()).cast_signed()) {
-                    Some(last_ms) if last_ms <= draft.now_ms() => {}
-                    _ if !hash.insert(name, value) => return false,
-                    Some(last_ms) => {
-                        hash.hash().set_deadline(name, Some(draft.deadline_after(last_ms)));
-                    }
-                    None => {}
-                }
+            (ValueBuilder::Other(builder), Element::Field(name, value, Some(expires_ms))) => {
+                let last_ms = expires_ms.min(MAX_EXPIRY_MS.cast_unsigned()).cast_signed();
+                return last_ms <= draft.now_ms()
+                    || builder.add(Element::Field(
+                        name,
+                        value,
+                        Some(draft.deadline_after(last_ms)),
+                    ));
             }
+            (ValueBuilder::Other(builder), _) => return builder.add(element),
             (ValueBuilder::Stream(stream), _) => {
                 return stream.add(element, draft.now_ms().cast_unsigned());
             }
@@ -289,16 +287,17 @@ impl ValueBuilder {
         true
     }
 
-    fn into_item(self) -> Option<Item> {
+    /// Returns the item, or `None` for an empty collection.
+    fn into_item(self) -> Result<Option<Item>, Error> {
         let (item_type, collection) = match self {
-            ValueBuilder::String(value) => return Some(Item::new(ItemType::String, value)),
-            ValueBuilder::Other(typed) => (typed.item_type(), typed.into_collection()),
-            ValueBuilder::Hash(mut built) => {
-                (ItemType::Hash, std::mem::take(built.hash()).into_collection())
+            ValueBuilder::String(value) => return Ok(Some(Item::new(ItemType::String, value))),
+            ValueBuilder::Other(builder) => {
+                let typed = builder.finish().ok_or(DUPLICATE)?;
+                (typed.item_type(), typed.into_collection())
             }
             ValueBuilder::Stream(partial) => (ItemType::Stream, partial.stream.into_collection()),
         };
-        (!collection.is_empty()).then(|| Item::from_collection(item_type, collection))
+        Ok((!collection.is_empty()).then(|| Item::from_collection(item_type, collection)))
     }
 }
 
