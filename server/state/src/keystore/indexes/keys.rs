@@ -19,6 +19,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use model::item::Db;
 use model::limits::MAX_LONG_KEY_BYTES;
+use model::response::PREFETCH_KEYS;
 
 use crate::keystore::items::{Keyspace, SUBTABLES};
 
@@ -170,19 +171,28 @@ impl KeyIndex {
 
     /// Calls `keep` for each key from `from` to the end of its leaf, in order, and drops the keys
     /// for which it returns `false`. Returns the cost in slots and the bound of the next leaf.
+    ///
+    /// For the first of every [`PREFETCH_KEYS`] keys, `keep` also receives that group of keys, so
+    /// that it can prefetch their items together. For the other keys, the group is empty.
     pub(crate) fn visit(
         &mut self,
         from: &[u8],
-        mut keep: impl FnMut(&[u8]) -> bool,
+        mut keep: impl FnMut(&[u8], &[&[u8]]) -> bool,
     ) -> (usize, Option<Box<[u8]>>) {
         let next = self.leaves.range::<[u8], _>((Excluded(from), Unbounded)).next();
         let next = next.map(|(bound, _)| bound.clone());
         let Some((bound, leaf)) = leaf_of(&mut self.leaves, from) else { return (1, None) };
-        let (cost, mut keys) = match leaf.is_sorted {
+        let (cost, sorted) = match leaf.is_sorted {
             true => (1, leaf.iter().collect()),
             false => (1 + leaf.keys * SLOTS_PER_SORTED, leaf.sorted()),
         };
-        keys.retain(|key| *key < from || keep(key));
+        let (passed, rest) = sorted.split_at(sorted.partition_point(|key| *key < from));
+        let mut keys = Vec::with_capacity(sorted.len());
+        keys.extend_from_slice(passed);
+        for group in rest.chunks(PREFETCH_KEYS) {
+            let mut upcoming = group;
+            keys.extend(group.iter().filter(|key| keep(key, std::mem::take(&mut upcoming))));
+        }
         self.keys -= leaf.keys - keys.len();
         if keys.is_empty() && !bound.is_empty() {
             let bound = bound.to_vec();
@@ -264,5 +274,27 @@ impl Leaf {
         keys.sort();
         keys.dedup();
         keys
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn visit_announces_each_key_once_before_it_is_visited() {
+        let mut index = KeyIndex::default();
+        index.extend_to(&index_key(0, b""));
+        (0..200_u8).rev().for_each(|number| _ = index.add(0, &[number]));
+        let mut announced = Vec::new();
+        let mut groups = 0;
+        index.visit(&index_key(0, &[50]), |key, upcoming| {
+            groups += usize::from(!upcoming.is_empty());
+            announced.extend(upcoming.iter().map(|key| key[1]));
+            assert!(announced.contains(&key[1]));
+            key[1] < 190
+        });
+        assert_eq!(announced, Vec::from_iter(50..200));
+        assert_eq!((groups, index.len()), (150_usize.div_ceil(PREFETCH_KEYS), 190));
     }
 }

@@ -189,16 +189,23 @@ impl Cursor {
         mut visit: impl FnMut(&[u8], Option<ItemRef<'_>>, &mut usize) -> bool,
     ) -> (usize, Option<bool>) {
         let table = &data.keyspace.table;
+        let hash_of = |indexed: &[u8]| table.hash_in(indexed[0].into(), &indexed[1..]);
         let mut cost = 0;
         let mut has_more = None;
         while cost < slots && has_more.is_none() {
-            let (leaf_cost, next) = data.indexes.keys.visit(&self.from, |indexed| {
+            let (leaf_cost, next) = data.indexes.keys.visit(&self.from, |indexed, upcoming| {
                 if has_more.is_some() || !indexed.starts_with(&self.prefix) {
                     has_more.get_or_insert(false);
                     return true;
                 }
+                // Neighboring keys have unrelated places in the table, so each lookup in a large
+                // table would wait for several cache misses. The table shares almost all of its
+                // memory with `frozen`.
+                if !upcoming.is_empty() {
+                    table.prefetch_hashes(&Vec::from_iter(upcoming.iter().map(|it| hash_of(it))));
+                }
                 let key = &indexed[1..];
-                let hash = table.hash_in(indexed[0].into(), key);
+                let hash = hash_of(indexed);
                 let item = frozen.get(hash, key);
                 has_more = visit(key, item, &mut cost).then_some(true);
                 // Returning `false` drops the key of a removed item from the index.
