@@ -131,13 +131,26 @@ pub struct Backup {
 /// # Errors
 /// [`WriteError`].
 pub fn write_to<W: Write>(
-    mut out: W,
+    out: W,
     frozen: &FrozenKeystore,
     meta: &CheckpointMeta,
     about: &BackupMeta,
 ) -> Result<W, WriteError> {
+    write_and_release(out, frozen.clone(), meta, about)
+}
+
+/// Writes a backup like [`write_to`], and releases each part of `frozen` once it is written.
+///
+/// # Errors
+/// [`WriteError`].
+pub fn write_and_release<W: Write>(
+    mut out: W,
+    frozen: FrozenKeystore,
+    meta: &CheckpointMeta,
+    about: &BackupMeta,
+) -> Result<W, WriteError> {
     out.write_all(&encode_header(about)?)?;
-    keystore_file::write_to(out, &frozen.clone().without_history(), meta).map(|(out, _)| out)
+    keystore_file::stream(out, frozen.without_history(), meta, &mut |_| Ok(())).map(|(out, _)| out)
 }
 
 /// Writes a backup to the empty `file`, throttled like a checkpoint so that the server can keep

@@ -165,11 +165,11 @@ fn write(
     if let Some(why) = ledger.predecessor_incompatibility(state.keystore.features()) {
         complain!("store: warning: the Redis before this store cannot load the data: {why}");
     }
+    let frozen = state.keystore.freeze();
     let mut saver = Saver {
         ledger,
         server: &server.name,
         cluster,
-        state: &state.keystore.freeze(),
         needed_bytes: DiskSpace::needed_for(state.keystore.memory_bytes()),
         is_stopping: &AtomicBool::new(false),
     };
@@ -177,19 +177,19 @@ fn write(
         complain!("store: wrote {} keys for Redis to {}", state.keystore.len(), path.display());
     };
     if wants_aof {
-        report_written(saver.final_aof()?);
+        report_written(saver.final_aof(&frozen)?);
     }
     if loads_aof {
         // Record the stop now, so that it counts as clean even after a kill during the snapshot.
-        saver.note_stop()?;
+        saver.note_stop(&frozen)?;
     }
     if wants_snapshot {
-        report_written(saver.snapshot()?);
+        report_written(saver.snapshot(frozen.clone())?);
     }
     // With `save ""`, a clean stop writes no file. Record the stop anyway, so that the next start
     // recognizes a backup that was copied in afterwards.
     if wants_snapshot || !loads_aof && save == FinalSave::Usual {
-        saver.note_stop()?;
+        saver.note_stop(&frozen)?;
     }
     Ok(())
 }

@@ -175,7 +175,7 @@ pub trait LogStore {
 
 /// The writer of the keystore-file.
 pub trait CheckpointStore {
-    /// Writes `dump`, if present, as a Redis snapshot, and then writes a checkpoint. Produces
+    /// Writes a checkpoint, and `dump`, if present, as a Redis snapshot. Then produces
     /// [`Input::Checkpointed`].
     fn write_checkpoint(
         &mut self,

@@ -8,14 +8,15 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use base::os::sync::locked;
 use frontend::Counters;
 use raft::SnapshotMeta;
-use replica::control::Input;
+use replica::control::{DiskSpace, Input};
 use replica::requests::DumpState;
 use state::keystore::FrozenKeystore;
 use storage::files::File;
@@ -68,8 +69,9 @@ impl CheckpointWriter {
         self
     }
 
-    /// Starts a thread that writes `dump` as a Redis RDB file, if given, then an AOF, if a client has
-    /// requested one, and then a checkpoint. The result arrives as [`Input::Checkpointed`].
+    /// Starts a thread that writes a checkpoint, and also Redis's files: `dump` as an RDB file, if
+    /// given, and an AOF if a client has requested one. The result arrives as
+    /// [`Input::Checkpointed`] once all of them are finished.
     pub(crate) fn write(
         &mut self,
         state: FrozenKeystore,
@@ -89,34 +91,47 @@ impl CheckpointWriter {
         let gauge = Arc::clone(&self.gauge);
         let write = move || {
             let _paused = gauge.measure_and_pause();
-            match (dump_file, dump) {
-                (Some(file), Some(dump)) => file.write(&dump, &stops),
-                (Some(file), None) => file.renew_guard(),
-                (None, _) => {}
-            }
-            if let Some(file) = aof_file {
-                file.write_aof(&state, &stops);
-            }
-            let mut at_rate = keystore_file::rate_limiter(CHECKPOINT_BYTES_PER_SECOND);
-            let mut pace = |progress: Progress| match () {
-                () if stops.load(Ordering::Relaxed) => Err(io::ErrorKind::Interrupted.into()),
-                () if hurries.load(Ordering::Relaxed) => Ok(()),
-                () => at_rate(progress),
+            let has_redis_files = dump.is_some() || aof_file.is_some();
+            let aof = aof_file.map(|file| (file, state.clone()));
+            let write_redis_files = || {
+                match (dump_file, dump) {
+                    (Some(file), Some(dump)) => file.write(dump, &stops),
+                    (Some(file), None) => file.renew_guard(),
+                    (None, _) => {}
+                }
+                if let Some((file, state)) = aof {
+                    file.write_aof(&state, &stops);
+                }
             };
+
             // Keep the old checkpoint open, so that its space can be freed gradually after it is
             // replaced.
-            let began = Instant::now();
             let old = File::open_rw(&path);
-            counters.set_checkpointing(true);
-            let result = keystore_file::write_paced(&path, state, &meta, &mut pace);
-            counters.set_checkpointing(false);
+
+            // An item that clients replace stays in memory until every file has passed it. If the
+            // checkpoint waited for Redis's files, all data could be held twice by then.
+            let data_bytes = state.position().sum.memory_bytes;
+            let overlaps = has_redis_files && has_space_to_overlap(gauge.last(), data_bytes);
+            let (result, took) = run_both(overlaps, write_redis_files, || {
+                let mut at_rate = keystore_file::rate_limiter(CHECKPOINT_BYTES_PER_SECOND);
+                let mut pace = |progress: Progress| match () {
+                    () if stops.load(Ordering::Relaxed) => Err(io::ErrorKind::Interrupted.into()),
+                    () if hurries.load(Ordering::Relaxed) => Ok(()),
+                    () => at_rate(progress),
+                };
+                let began = Instant::now();
+                counters.set_checkpointing(true);
+                let result = keystore_file::write_paced(&path, state, &meta, &mut pace);
+                counters.set_checkpointing(false);
+                (result, began.elapsed())
+            });
             let result = result.map(|written| {
                 // This is not fatal: the checkpoint also contains the members, so the log can still
                 // be compacted.
                 if let Err(error) = keystore_file::write_members(&path, &meta.membership) {
                     tracing::warn!(%error, "the members could not be recorded");
                 }
-                counters.record_checkpoint(written.bytes, began.elapsed());
+                counters.record_checkpoint(written.bytes, took);
                 meta.index
             });
             // Do not free the old checkpoint after a failure. Its replacement may not be durable,
@@ -139,6 +154,28 @@ impl CheckpointWriter {
     pub(crate) fn lift_rate_limit(&self) {
         self.is_unthrottled.store(true, Ordering::Relaxed);
     }
+}
+
+/// Returns whether Redis's files and a checkpoint of `data_bytes` may be written at the same time.
+/// The disk must then hold the old and the new version of both. A snapshot may take three quarters
+/// of the free space, so the last quarter must be enough for the checkpoint.
+fn has_space_to_overlap(disk: Option<DiskSpace>, data_bytes: u64) -> bool {
+    disk.is_some_and(|disk| disk.free_bytes / 4 >= DiskSpace::needed_for(data_bytes))
+}
+
+/// Runs both functions and returns the result of `second`. If `overlaps` is set and a thread can be
+/// started, they run at the same time. Otherwise they run in order.
+fn run_both<T>(overlaps: bool, first: impl FnOnce() + Send, second: impl FnOnce() -> T) -> T {
+    // A thread that fails to start drops its closure, so the closure must not own `first`.
+    let first = Mutex::new(Some(first));
+    let run_first = || locked(&first).take().map(|first| first());
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("redis-files".to_owned());
+        if !overlaps || thread.spawn_scoped(scope, run_first).is_err() {
+            run_first();
+        }
+        second()
+    })
 }
 
 impl Drop for CheckpointWriter {
@@ -188,6 +225,29 @@ mod tests {
         drop(writer);
         assert_eq!(Arc::strong_count(&inbox), 1, "the thread has ended");
         assert!(!temp_path_for(&path).exists());
+    }
+
+    #[test]
+    fn files_overlap_only_on_a_large_disk() {
+        let disk = |free_bytes| DiskSpace { free_bytes, total_bytes: 1 << 40, is_one_disk: true };
+        assert!(has_space_to_overlap(Some(disk(12 << 30)), 1 << 30));
+        assert!(!has_space_to_overlap(Some(disk(4 << 30)), 1 << 30));
+        assert!(!has_space_to_overlap(None, 0));
+    }
+
+    #[test]
+    fn run_both_overlaps_on_request_and_waits_for_both() {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let is_done = AtomicBool::new(false);
+        let done = &is_done;
+        let wait = move || {
+            done.store(receiver.recv_timeout(Duration::from_secs(60)).is_ok(), Ordering::Relaxed);
+        };
+        run_both(true, wait, || sender.send(())).unwrap();
+        assert!(is_done.swap(false, Ordering::Relaxed));
+
+        let finish = || is_done.store(true, Ordering::Relaxed);
+        assert!(run_both(false, finish, || is_done.load(Ordering::Relaxed)));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Maintains the `dump.rdb` of a server that has replaced a Redis. The leader writes it for `SAVE`,
-//! `BGSAVE` and *save points* (Redis's `save` rules), just before a checkpoint. It writes an AOF for
-//! `BGREWRITEAOF` in the same way.
+//! `BGSAVE` and *save points* (Redis's `save` rules), together with a checkpoint. It writes an AOF
+//! for `BGREWRITEAOF` in the same way.
 //!
 //! This module also maintains the *guard*, a placeholder for the AOF that keeps a Redis with
 //! `appendonly` from starting with stale or missing data.
@@ -111,7 +111,9 @@ impl DumpFile {
         let is_written = !self.with_status(|it| it.needs_aof_guard())
             && self
                 .ledger()
-                .and_then(|mut ledger| self.saver(&mut ledger, state, is_stopping).rewritten_aof())
+                .and_then(|mut ledger| {
+                    self.saver(&mut ledger, state, is_stopping).rewritten_aof(state)
+                })
                 .inspect_err(|error| tracing::error!("the AOF was not written: {error:#}"))
                 .is_ok();
         self.with_status(|it| it.has_rewrite_failed = !is_written);
@@ -127,11 +129,12 @@ impl DumpFile {
     }
 
     /// Writes `dump.rdb`, unless it would take the space that checkpoints need.
-    pub(super) fn write(&self, dump: &DumpState, is_stopping: &AtomicBool) {
+    pub(super) fn write(&self, dump: DumpState, is_stopping: &AtomicBool) {
+        let DumpState { frozen, writes, .. } = dump;
         let mut last = locked(&self.last);
         let result = self.ledger().and_then(|mut ledger| {
             self.keep_guard(&mut ledger)?;
-            self.saver(&mut ledger, &dump.frozen, is_stopping).snapshot()
+            self.saver(&mut ledger, &frozen, is_stopping).snapshot(frozen)
         });
         let error = result.err().map(|it| format!("{it:#}").replace(char::is_control, " "));
         last.tried_at_s = unix_ms() / 1000;
@@ -140,7 +143,7 @@ impl DumpFile {
         if let Some(error) = &error {
             tracing::error!(error, "the snapshot for Redis was not written");
         } else {
-            last.writes = dump.writes;
+            last.writes = writes;
             last.is_written = true;
             // A client that sent `BGSAVE` during this save is waiting for `LASTSAVE` to change, and
             // would mistake this save for its own. So skip the update if another save is queued.
@@ -219,18 +222,11 @@ impl DumpFile {
     fn saver<'a>(
         &'a self,
         ledger: &'a mut Ledger,
-        state: &'a FrozenKeystore,
+        state: &FrozenKeystore,
         is_stopping: &'a AtomicBool,
     ) -> Saver<'a> {
         let needed_bytes = DiskSpace::needed_for(state.position().sum.memory_bytes);
-        Saver {
-            ledger,
-            server: &self.server,
-            cluster: self.cluster,
-            state,
-            needed_bytes,
-            is_stopping,
-        }
+        Saver { ledger, server: &self.server, cluster: self.cluster, needed_bytes, is_stopping }
     }
 
     /// Reads the ledger from disk. It is not cached, as the servers of one data directory share it.

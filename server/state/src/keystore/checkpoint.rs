@@ -36,8 +36,8 @@ pub use super::program::Program;
 /// An immutable snapshot of the keystore. It is cheap to create and can be sent to another thread.
 ///
 /// A snapshot keeps its items alive, so an item that is overwritten in the meantime takes memory
-/// twice. If one pass over the items is enough, use `into_groups`, which releases the items as
-/// it proceeds.
+/// twice. If one pass over the items is enough, use `into_groups` or `visit_and_release`,
+/// which release the items as they proceed.
 #[derive(Clone)]
 pub struct FrozenKeystore {
     /// The partitions that may have items, with their numbers in the table, in ascending order.
@@ -206,6 +206,22 @@ impl FrozenKeystore {
                 };
                 ((number * SUBTABLES_PER_PARTITION + first) / SUBTABLES_PER_GROUP, group)
             })
+        })
+    }
+
+    /// Consumes the snapshot, and calls `visit` with one part of it after another. Each part has the
+    /// items of one partition, which is released afterwards. The totals of a part are those of the
+    /// entire snapshot.
+    ///
+    /// # Errors
+    /// Stops at the first error of `visit` and returns it.
+    pub fn visit_and_release<E>(
+        mut self,
+        mut visit: impl FnMut(&FrozenKeystore) -> Result<(), E>,
+    ) -> Result<(), E> {
+        std::mem::take(&mut self.partitions).into_iter().try_for_each(|partition| {
+            self.partitions = vec![partition];
+            visit(&self)
         })
     }
 

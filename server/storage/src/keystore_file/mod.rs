@@ -76,6 +76,7 @@ pub use members::{MEMBERS, write_members};
 pub use raft::SnapshotMeta as CheckpointMeta;
 pub use read::{load, read, read_from, read_in_parts, read_settings};
 pub use usages::{USAGES, restore_usages, save_usages};
+pub(crate) use write::stream;
 pub use write::{
     CHECKPOINT_BYTES_PER_SECOND, CheckpointStats, Progress, WriteError, rate_limiter, write,
     write_initial, write_paced, write_paced_to, write_to,

@@ -196,7 +196,7 @@ pub fn write_to<W: Write>(
 }
 
 /// Encodes the checkpoint into `file`, calling `pace` after each write.
-fn stream<W: Write>(
+pub(crate) fn stream<W: Write>(
     file: W,
     frozen: FrozenKeystore,
     meta: &CheckpointMeta,

@@ -62,12 +62,7 @@ impl Items<'_> {
     /// # Errors
     /// Fails if `out` cannot be written, or the backup cannot be read.
     pub fn write(self, outline: &Outline, out: &mut dyn Write) -> io::Result<()> {
-        let mut writer = SnapshotWriter::new(outline, out)?;
-        self.for_each_part(&mut |part| match part {
-            Part::Key(record) => writer.add(record),
-            Part::Library(code) => writer.add_library(code),
-        })?;
-        writer.finish()
+        write_parts(outline, out, |visit| self.for_each_part(visit))
     }
 
     fn for_each_part(self, visit: Visit<'_>) -> io::Result<()> {
@@ -89,6 +84,32 @@ impl Items<'_> {
         });
         read.map_err(io::Error::other).and(visited)
     }
+}
+
+/// Writes all items of `frozen` like [`Items::write`], and releases them as it proceeds. An item
+/// that a running server replaces therefore takes memory twice only until it has been written.
+pub(super) fn write_and_release(
+    frozen: FrozenKeystore,
+    outline: &Outline,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    write_parts(outline, out, |visit| {
+        frozen.without_history().visit_and_release(|part| visit_frozen(part, visit))
+    })
+}
+
+/// Writes an RDB file with the parts that `for_each_part` visits.
+fn write_parts(
+    outline: &Outline,
+    out: &mut dyn Write,
+    for_each_part: impl FnOnce(Visit<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut writer = SnapshotWriter::new(outline, out)?;
+    for_each_part(&mut |part| match part {
+        Part::Key(record) => writer.add(record),
+        Part::Library(code) => writer.add_library(code),
+    })?;
+    writer.finish()
 }
 
 /// Summarizes the RDB file for the operator who requested it.
@@ -178,5 +199,64 @@ impl Origin {
             cluster: ClusterId(u128::from_str_radix(cluster, 16).ok()?),
             index: index.parse().ok()?,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::operation::{Operation, Store, StoreVerb};
+    use state::command::Command;
+    use state::keystore::{Keystore, KeystoreLimits};
+
+    use super::*;
+
+    const KEYS: usize = 2000;
+    const VALUE: &[u8] = &[7; 1000];
+
+    fn store_all(keystore: &mut Keystore) {
+        for number in 0..KEYS {
+            let key = number.to_string();
+            let verb = StoreVerb::Set;
+            let store = Store { verb, key: key.as_bytes(), flags: 0, exptime: 0, value: VALUE };
+            let command = Command::write(0, None, Operation::Store(store));
+            keystore.apply(keystore.applied() + 1, &command);
+        }
+    }
+
+    /// A file that overwrites all keys once it has received three quarters of their values.
+    struct Overwriting {
+        keystore: Option<Keystore>,
+        bytes: Vec<u8>,
+    }
+
+    impl Write for Overwriting {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.bytes.extend_from_slice(bytes);
+            if self.bytes.len() > KEYS * VALUE.len() / 4 * 3 {
+                self.keystore.take().iter_mut().for_each(store_all);
+            }
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn written_items_are_released_without_changing_the_file() {
+        let mut keystore = Keystore::new(KeystoreLimits::default());
+        store_all(&mut keystore);
+        let frozen = keystore.freeze();
+        let retained = frozen.retained_bytes();
+        let outline = Items::Frozen(&frozen).outline(Format::default()).unwrap();
+        let mut expected = Vec::new();
+        Items::Frozen(&frozen).write(&outline, &mut expected).unwrap();
+
+        let mut file = Overwriting { keystore: Some(keystore), bytes: Vec::new() };
+        write_and_release(frozen, &outline, &mut file).unwrap();
+        assert!(file.bytes == expected);
+        let retained = retained.bytes() as usize;
+        assert!((1..KEYS * VALUE.len() / 2).contains(&retained), "{retained}");
     }
 }

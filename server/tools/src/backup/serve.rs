@@ -177,8 +177,13 @@ impl BackupRequest {
         let encoding = tokio::task::spawn_blocking(move || {
             let mut out = ChunkWriter { sender, buffer: BytesMut::with_capacity(CHUNK_BYTES) };
             match outline {
-                Some(outline) => items_of(&frozen, wanted).write(&outline, &mut out)?,
-                None => storage::backup_file::write_to(out, &frozen, &meta, &about)?.flush()?,
+                Some(outline) if wanted == FetchKind::Functions => {
+                    Items::Functions(&frozen).write(&outline, &mut out)?;
+                }
+                Some(outline) => rdb::write_and_release(frozen, &outline, &mut out)?,
+                None => {
+                    storage::backup_file::write_and_release(out, frozen, &meta, &about)?.flush()?
+                }
             }
             Ok::<_, WriteError>(())
         });

@@ -44,7 +44,7 @@ pub(crate) struct Checkpoints {
     newest: Index,
     /// The state for the next checkpoint, held until the local log is durable up to its index.
     frozen: Option<(FrozenKeystore, SnapshotMeta)>,
-    /// The state for a Redis snapshot to be written before the next checkpoint, if any.
+    /// The state for a Redis snapshot to be written with the next checkpoint, if any.
     dump: Option<DumpState>,
     is_writing: bool,
     /// Whether to write a checkpoint even without new entries, because the newest checkpoint or the

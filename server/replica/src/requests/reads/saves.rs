@@ -126,8 +126,8 @@ impl PendingSaves {
         self.state.is_some()
     }
 
-    /// Takes the state for the Redis snapshot that precedes the checkpoint now starting, if a save
-    /// was requested. A save that was triggered by a save point (Redis's `save` rules) has not
+    /// Takes the state for the Redis snapshot that accompanies the checkpoint now starting, if a
+    /// save was requested. A save that was triggered by a save point (Redis's `save` rules) has not
     /// frozen a state, so the current state is used.
     pub(crate) fn take_state(&mut self, local: &LocalState) -> Option<DumpState> {
         if !local.telemetry.saves.has_queued_save() {

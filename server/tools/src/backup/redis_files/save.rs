@@ -22,14 +22,14 @@ use super::ledger::{CleanStop, Progress};
 use super::predecessor::{self, Predecessor};
 use super::source::{FOREIGN_SUFFIX, KEPT_SUFFIX};
 use super::{Ledger, Source, aof};
-use crate::backup::rdb::{Items, Origin, write_field_expiries};
+use crate::backup::rdb::{Items, Origin, write_and_release, write_field_expiries};
 
 /// The suffix given to the snapshot of a server that is no longer the leader.
 const OUTDATED: &str = ".outdated";
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// Writes one state of a server as Redis's files.
+/// Writes the state of a server as Redis's files.
 pub struct Saver<'a> {
     /// The ledger of the server's data directory.
     pub ledger: &'a mut Ledger,
@@ -37,8 +37,6 @@ pub struct Saver<'a> {
     pub server: &'a str,
     /// The server's cluster.
     pub cluster: ClusterId,
-    /// The data to write.
-    pub state: &'a FrozenKeystore,
     /// The disk space that the server needs for its own files to keep accepting writes.
     pub needed_bytes: u64,
     /// Set when the server stops, which aborts the write.
@@ -46,17 +44,17 @@ pub struct Saver<'a> {
 }
 
 impl Saver<'_> {
-    /// Writes the snapshot, and returns its path.
+    /// Writes `state` as the snapshot, and returns its path. The items are released as they are
+    /// written.
     ///
     /// # Errors
     /// Fails if the snapshot does not fit or the disk fails. The old snapshot is then kept.
-    pub fn snapshot(&mut self) -> anyhow::Result<PathBuf> {
+    pub fn snapshot(&mut self, state: FrozenKeystore) -> anyhow::Result<PathBuf> {
         let path = self.ledger.layout.snapshot();
         let max_bytes = self.max_snapshot_bytes(&path);
         self.replace(Source::Snapshot, &path, |this, temp_path| {
-            this.write(temp_path, max_bytes, |out| {
-                Items::Frozen(this.state).write(&this.outline(true)?, out)
-            })
+            let outline = this.outline(&state, true)?;
+            this.write(temp_path, max_bytes, |out| write_and_release(state, &outline, out))
         })?;
         let _ = files::remove_file(&with_suffix(&path, OUTDATED));
         Ok(path)
@@ -66,8 +64,8 @@ impl Saver<'_> {
     ///
     /// # Errors
     /// A file cannot be written or renamed.
-    pub fn final_aof(&mut self) -> anyhow::Result<PathBuf> {
-        self.aof(u64::MAX)
+    pub fn final_aof(&mut self, state: &FrozenKeystore) -> anyhow::Result<PathBuf> {
+        self.aof(state, u64::MAX)
     }
 
     /// Writes the AOF of a running server, for `BGREWRITEAOF`. Later writes are not appended to it,
@@ -75,23 +73,23 @@ impl Saver<'_> {
     ///
     /// # Errors
     /// Fails if the AOF does not fit or the disk fails. The old AOF is then kept.
-    pub fn rewritten_aof(&mut self) -> anyhow::Result<PathBuf> {
+    pub fn rewritten_aof(&mut self, state: &FrozenKeystore) -> anyhow::Result<PathBuf> {
         self.ledger.was_aof_requested = true;
         let layout = &self.ledger.layout;
-        self.aof(self.max_snapshot_bytes(&layout.dir.join(&layout.appendfilename)))
+        self.aof(state, self.max_snapshot_bytes(&layout.dir.join(&layout.appendfilename)))
     }
 
     /// Writes an AOF whose files have at most `max_bytes` each.
-    fn aof(&mut self, max_bytes: u64) -> anyhow::Result<PathBuf> {
+    fn aof(&mut self, state: &FrozenKeystore, max_bytes: u64) -> anyhow::Result<PathBuf> {
         // Write the expiries of hash fields as commands. Redis and Valkey encode them differently
         // in a snapshot, but have the same command. If `rename-command` has disabled a command that
         // this needs, the expiries go into the snapshot after all.
         let renames = self.ledger.layout.renames();
         let names = renames.current_name("SELECT").zip(renames.current_name("HPEXPIREAT"));
-        let base = self.outline(names.is_none())?;
-        let write_base = |out: &mut dyn io::Write| Items::Frozen(self.state).write(&base, out);
+        let base = self.outline(state, names.is_none())?;
+        let write_base = |out: &mut dyn io::Write| Items::Frozen(state).write(&base, out);
         let write_expiries = |out: &mut dyn io::Write| {
-            names.map_or(Ok(()), |names| write_field_expiries(self.state, names, out))
+            names.map_or(Ok(()), |names| write_field_expiries(state, names, out))
         };
         let target = aof_location(self.ledger);
         let path = target.path();
@@ -128,14 +126,13 @@ impl Saver<'_> {
     ///
     /// # Errors
     /// Fails if the ledger cannot be written.
-    pub fn note_stop(&mut self) -> anyhow::Result<()> {
+    pub fn note_stop(&mut self, state: &FrozenKeystore) -> anyhow::Result<()> {
         let layout = &self.ledger.layout;
         let files = layout
             .candidate_sources()
             .map(|it| (layout.relative_path(&it).to_owned(), it.fingerprint()))
             .into();
-        self.ledger.stop =
-            Some(CleanStop { progress: Progress::of(self.cluster, self.state), files });
+        self.ledger.stop = Some(CleanStop { progress: Progress::of(self.cluster, state), files });
         self.ledger.is_final = true;
         self.ledger.persist()
     }
@@ -160,18 +157,17 @@ impl Saver<'_> {
 
     /// Measures the state for an RDB file. The format is the one that the cluster's settings name,
     /// or else the predecessor's.
-    fn outline(&self, has_field_expiry: bool) -> io::Result<Outline> {
+    fn outline(&self, state: &FrozenKeystore, has_field_expiry: bool) -> io::Result<Outline> {
         let predecessor = self.ledger.predecessor.as_ref();
         let of_format = |format: Format| {
             let mut outline = Outline::for_file(format, has_field_expiry);
-            Origin { cluster: self.cluster, index: self.state.position().applied }
-                .add_to(&mut outline);
+            Origin { cluster: self.cluster, index: state.position().applied }.add_to(&mut outline);
             if let Some(version) = predecessor.and_then(|it| it.version) {
                 outline.add_field(predecessor::VERSION_FIELD, version.to_string());
             }
-            Items::Frozen(self.state).fill_outline(outline)
+            Items::Frozen(state).fill_outline(outline)
         };
-        match self.state.settings().get(RDB_FORMAT) {
+        match state.settings().get(RDB_FORMAT) {
             Some(chosen) => of_format(chosen),
             // Fall back to the default format: clients may have stored data that the predecessor's
             // format cannot hold.
