@@ -46,8 +46,8 @@ impl CollectionBuilder {
 
     /// Adds an element. The time of a field is its deadline on the replicated clock.
     ///
-    /// Returns `false` if this or an earlier element is a duplicate or does not fit the collection's
-    /// type. The builder must then be dropped.
+    /// Returns `false` if this or an earlier element is a duplicate or does not fit the
+    /// collection's type. The builder must then be dropped.
     pub fn add(&mut self, element: Element<'_>) -> bool {
         let mut size = 0;
         element.for_each_string(|text| size += text.len());

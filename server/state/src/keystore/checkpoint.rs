@@ -209,9 +209,9 @@ impl FrozenKeystore {
         })
     }
 
-    /// Consumes the snapshot, and calls `visit` with one part of it after another. Each part has the
-    /// items of one partition, which is released afterwards. The totals of a part are those of the
-    /// entire snapshot.
+    /// Consumes the snapshot, and calls `visit` with one part of it after another. Each part has
+    /// the items of one partition, which is released afterwards. The totals of a part are those of
+    /// the entire snapshot.
     ///
     /// # Errors
     /// Stops at the first error of `visit` and returns it.
