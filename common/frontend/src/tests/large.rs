@@ -30,7 +30,11 @@ async fn take(running: &Running, count: usize) -> Vec<Box<Batch>> {
 }
 
 /// Answers `batches` and all later ones until every client of `crowd` has finished.
-async fn answer(running: &Running, batches: Vec<Box<Batch>>, mut crowd: JoinSet<()>) {
+async fn answer(
+    running: &Running,
+    batches: impl IntoIterator<Item = Box<Batch>>,
+    mut crowd: JoinSet<()>,
+) {
     batches.into_iter().for_each(|batch| running.service.answer(batch));
     loop {
         tokio::select! {

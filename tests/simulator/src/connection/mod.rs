@@ -292,19 +292,6 @@ fn set_user(config: &PortConfig, settings: &mut ClusterSettings, name: &str, wri
     config.access.set_settings(&Arc::new(settings.clone()), true);
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The suite `long` plays enough seeds to reach every ending.
-    #[test]
-    fn connections_keep_their_invariants() {
-        for seed in 0..50 {
-            assert_eq!(play(seed).err(), None, "seed {seed}");
-        }
-    }
-}
-
 /// Polls a handler, and checks that the poll was unnecessary if the handler called itself quiet. A
 /// real connection skips such polls.
 pub(crate) fn poll_checked(handler: &mut Handler, now: Duration) -> Result<Step, Violation> {
@@ -316,4 +303,17 @@ pub(crate) fn poll_checked(handler: &mut Handler, now: Duration) -> Result<Step,
         return Err(Violation::new("a quiet connection needs no poll", details));
     }
     Ok(step)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The suite `long` plays enough seeds to reach every ending.
+    #[test]
+    fn connections_keep_their_invariants() {
+        for seed in 0..50 {
+            assert_eq!(play(seed).err(), None, "seed {seed}");
+        }
+    }
 }

@@ -348,7 +348,7 @@ impl Port {
             let origin = Origin::new(&self.hub_signal);
             self.hub_requests.retain(|(earlier, _)| *earlier != request);
             self.hub_requests.push((request, Arc::clone(&origin)));
-            out.push(Output::Call(call.into_batch(origin).into()));
+            out.push(Output::Call(call.into_batch(origin)));
         }
         let acks = &self.config.acks;
         if let Some(finished) = self.acks_request.as_ref().and_then(|origin| origin.take()) {
@@ -356,7 +356,7 @@ impl Port {
         }
         if let Some(call) = acks.poll(now) {
             let origin = Arc::clone(self.acks_request.insert(Origin::new(&self.hub_signal)));
-            out.push(Output::Call(call.into_batch(origin).into()));
+            out.push(Output::Call(call.into_batch(origin)));
         }
         let tracker = &self.config.tracker;
         if let Some(finished) = self.tracker_request.as_ref().and_then(|origin| origin.take()) {
@@ -376,7 +376,7 @@ impl Port {
         }
         if let Some(call) = tracker.poll_probe() {
             let origin = Arc::clone(self.probe_request.insert(Origin::new(&self.hub_signal)));
-            out.push(Output::Call(call.into_batch(origin).into()));
+            out.push(Output::Call(call.into_batch(origin)));
         }
         self.hub_timeout =
             [hub.timeout(), acks.timeout(), tracker.timeout()].into_iter().flatten().min();
@@ -537,5 +537,5 @@ pub(super) fn can_be_undone(batch: &Batch) -> bool {
 fn call_of(transaction: Transaction, origin: Arc<Origin>) -> Output {
     let bytes = transaction.body().len();
     let requests = vec![Request::Transaction(transaction)];
-    Output::Call(Batch::new(requests, BytesMut::new(), bytes, origin).into())
+    Output::Call(Batch::new(requests, BytesMut::new(), bytes, origin))
 }

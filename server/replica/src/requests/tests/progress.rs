@@ -24,7 +24,7 @@ fn a_repeated_pipeline_may_take_longer_than_a_deadline() {
     let slow = "bitpos k 1; bitpos k 1; incr n";
     let answer = cluster.hand_over(3, transactions::batch(&[slow; COUNT].join(", ")), |batch| {
         let whole = std::mem::replace(batch, frontend::Batch::detached(Vec::new()));
-        *batch = *whole.with_time_limit(std::time::Duration::from_millis(100));
+        *batch = whole.with_time_limit(std::time::Duration::from_millis(100));
     });
     cluster.run();
     fail_over(&mut cluster);

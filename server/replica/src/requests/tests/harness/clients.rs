@@ -53,7 +53,7 @@ impl Cluster {
         &mut self,
         id: u64,
         requests: Vec<Request>,
-        set: impl FnOnce(&mut Batch),
+        set: impl FnOnce(&mut Box<Batch>),
     ) -> Answer {
         let answer = Answer::default();
         let mut batch = Batch::new(requests, BytesMut::new(), 0, Arc::new(answer.clone()));
