@@ -182,7 +182,7 @@ impl BackupRequest {
                 }
                 Some(outline) => rdb::write_and_release(frozen, &outline, &mut out)?,
                 None => {
-                    storage::backup_file::write_and_release(out, frozen, &meta, &about)?.flush()?
+                    storage::backup_file::write_and_release(out, frozen, &meta, &about)?.flush()?;
                 }
             }
             Ok::<_, WriteError>(())
