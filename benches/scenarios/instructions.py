@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Counts what a command costs, and fails if it takes over 3% more instructions than recorded.
 
     benches/run instructions                    compares with benches/scenarios/instructions.txt
@@ -164,4 +163,5 @@ def main() -> None:
         )
 
 
-main()
+if __name__ == "__main__":
+    main()
