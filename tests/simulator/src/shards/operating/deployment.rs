@@ -84,6 +84,17 @@ impl Deployment {
         self.overview().current_members().filter_map(entry).collect()
     }
 
+    /// Returns the live clusters that are suspended and no longer members, with their shard IDs.
+    pub(super) fn suspended_outsiders(&self) -> Vec<(usize, ShardId)> {
+        let directory = self.directory();
+        let outsiders = self.shards().filter(|number| directory.values().all(|it| it != number));
+        let suspended = |number: usize| {
+            let layout = self.network.clusters[number].layout()?;
+            (layout.stage == Stage::Suspended).then_some((number, layout.own))
+        };
+        outsiders.filter_map(suspended).collect()
+    }
+
     /// Returns the clusters to list for `store shards form`, in order.
     pub(super) fn list(&self) -> Vec<usize> {
         let successor = self.successor.filter(|(cluster, _)| self.live.contains(cluster));

@@ -110,6 +110,7 @@ impl Scene {
         self.await_that("a lost shard can be restored, recovered, replaced or removed", |scene| {
             scene.disaster.is_none()
         })?;
+        self.complete_removals()?;
         self.await_that("the leaders finish or undo every move", Scene::is_idle)?;
         self.persist("an interrupted addition can be completed", |it| Command::form(it, false))?;
         self.persist("an interrupted removal can be undone", Command::cancel)?;
@@ -122,6 +123,21 @@ impl Scene {
         invariants::check_at_rest(&shards)?;
         ledger.check_served(&shards)?;
         self.clients.check_jobs(&self.deployment)
+    }
+
+    /// Repeats each removal that was interrupted after its commit and has left its shard suspended
+    /// in the middle of a move. Then stops that shard, as the command tells the operator to.
+    fn complete_removals(&mut self) -> Result<(), Violation> {
+        for (number, id) in self.deployment.suspended_outsiders() {
+            // The number may belong to another shard by now, which proves that all have caught up.
+            if !self.deployment.directory().contains_key(&id) {
+                self.persist("an interrupted removal can be completed", |deployment| {
+                    Command::remove(deployment, id, None, false)
+                })?;
+            }
+            self.deployment.retire(number);
+        }
+        Ok(())
     }
 
     fn is_idle(&mut self) -> bool {
