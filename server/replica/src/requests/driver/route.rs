@@ -296,7 +296,8 @@ impl Driver {
     #[inline(always)]
     fn read(&mut self, now: Now, job: Box<Job>) -> Result<(), Step> {
         let Driver { local, executor, reads, polls, .. } = self;
-        if local.awaits_current_format() {
+        if local.awaits_current_format() && (local.node.is_leader() || !job.is_about_this_server())
+        {
             return Err(Step::Throttle(job));
         }
 

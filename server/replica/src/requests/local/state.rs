@@ -97,9 +97,11 @@ impl LocalState {
 
     /// Returns whether this server can serve reads promptly. Without a writable log, a new term
     /// cannot become durable, so no read can be confirmed in it. A snapshot may take minutes to
-    /// arrive.
+    /// arrive, and a leader of release 1.1.0 may never raise an outdated format.
     pub(crate) fn can_read(&self) -> bool {
-        self.obstacles.refusal_for_writes().is_none() && !self.node.awaits_snapshot()
+        self.obstacles.refusal_for_writes().is_none()
+            && !self.node.awaits_snapshot()
+            && !self.awaits_current_format()
     }
 
     /// Returns whether other writes, evictions and clock updates must wait.

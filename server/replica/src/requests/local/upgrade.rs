@@ -1,8 +1,9 @@
 //! Takes over a log whose newest entry is *outdated*, that is, older than [`OLDEST_PEER`].
 //!
 //! Such a log comes from a release before 1.1.0, or from a leader of 1.1.0 that never heard from
-//! all members. A follower simply applies its entries by their own rules. A leader, however, runs
-//! commands only by today's rules, so it first moves the state to a current format with one entry.
+//! all members. Every server applies its entries by their own rules, but runs commands only by
+//! today's. A leader therefore first moves the state to a current format with one entry, and a
+//! follower forwards its reads until it has applied that entry.
 //!
 //! That entry locks out every member that runs an older release, and no such release can open the
 //! directory afterward. A server with an outdated log therefore exits when it meets such a member.
@@ -43,16 +44,17 @@ pub fn outdated_member_message(name: &str) -> String {
 }
 
 impl LocalState {
-    /// Returns whether this server leads, but must not serve yet because its state is outdated.
+    /// Returns whether this server must not serve yet, because its state is outdated.
     #[inline]
     pub(crate) fn awaits_current_format(&self) -> bool {
-        is_outdated(self.keystore.stamp()) && self.node.is_leader()
+        is_outdated(self.keystore.stamp())
     }
 
     /// Proposes the entry that moves an outdated state to a current format, unless the log has it.
     #[inline]
     pub(crate) fn leave_outdated_format(&mut self, now: Now) {
-        if self.awaits_current_format() && is_outdated(self.newest_stamp()) {
+        if self.awaits_current_format() && self.node.is_leader() && is_outdated(self.newest_stamp())
+        {
             self.propose_internal(now, Action::Clock);
         }
     }

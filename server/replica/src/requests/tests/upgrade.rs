@@ -75,6 +75,20 @@ fn leader_serves_an_outdated_state_only_after_raising_its_format() {
 }
 
 #[test]
+fn follower_serves_no_read_from_an_outdated_state() {
+    let mut cluster = with_uncommitted_entry(FIRST_FORMAT);
+    cluster.sync(2);
+    cluster.pass_ms(5);
+    assert_eq!(applied_format(&mut cluster, 2), FIRST_FORMAT);
+    let read = cluster.play(2, "get j\r\n");
+    cluster.pass_ms(5);
+    read.expect_none();
+    cluster.sync(2);
+    cluster.pass_ms(5);
+    read.expect("END\r\n");
+}
+
+#[test]
 fn leader_adds_no_entry_to_a_log_of_the_previous_release() {
     let mut cluster = with_uncommitted_entry(OLDEST_PEER);
     let last = cluster.last_index(1);
