@@ -81,7 +81,7 @@ const PATCHES: &[(&str, &[(&str, &str)])] = &[
     ("lapi.c", &[("#include \"lvm.h\"", LARGER_STACK), INLINE_STACK_ACCESS]),
 ];
 
-/// Most functions of Lua's API do little more than to find a stack slot with `index2adr`.
+/// Inlines `index2adr`, the lookup of a stack slot, which is most of the work of a Lua API call.
 const INLINE_STACK_ACCESS: (&str, &str) =
     ("static TValue *index2adr", "static inline __attribute__((always_inline)) TValue *index2adr");
 
