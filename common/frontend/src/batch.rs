@@ -92,15 +92,11 @@ pub struct Batch {
 }
 
 /// Identifies where a leader has logged all requests of a batch. A later entry with the same term
-/// and guard takes effect only if those requests did. A follow-up batch relies on this to stay in
-/// order.
+/// takes effect only if those requests did. A follow-up batch relies on this to stay in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogPosition {
     /// The leader's term.
     pub term: u64,
-    /// The *guard* of the entries, if they have one. It identifies the earlier entries that the
-    /// leader expected to be skipped. The entries take effect only if that expectation was correct.
-    pub guard: Option<u64>,
 }
 
 /// Requests that a service has left unanswered.

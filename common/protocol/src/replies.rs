@@ -68,9 +68,13 @@ impl From<Bytes> for Relayed {
     }
 }
 
-/// A position in [`Replies`]: the length of the text and the number of large values.
+/// A position in [`Replies`].
 #[derive(Clone, Copy, Debug)]
-pub struct Mark(usize, usize);
+pub struct Mark {
+    text_bytes: usize,
+    values: usize,
+    own_bytes: usize,
+}
 
 /// The memory charged for each reference to a shared value.
 const REFERENCE_BYTES: usize = 96;
@@ -260,17 +264,17 @@ impl Replies {
     /// Returns the current end position, for use with [`Replies::reset`].
     #[inline]
     pub fn mark(&self) -> Mark {
-        Mark(self.text.len(), self.values.len())
+        Mark { text_bytes: self.text.len(), values: self.values.len(), own_bytes: self.own_bytes }
     }
 
     /// Discards everything after the mark. No bytes may have been consumed since the mark was
     /// taken.
-    pub fn reset(&mut self, Mark(text, values): Mark) {
+    pub fn reset(&mut self, Mark { text_bytes, values, own_bytes }: Mark) {
         self.successful_bytes = 0;
-        self.text.truncate(text);
+        self.text.truncate(text_bytes);
+        self.own_bytes = own_bytes;
         for (_, value) in self.values.drain(values..) {
             self.value_bytes -= value.len();
-            self.own_bytes -= REFERENCE_BYTES;
         }
         let length = self.len();
         if let Some(Causes { by_offset, consumed }) = self.causes.as_deref_mut() {

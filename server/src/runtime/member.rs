@@ -286,7 +286,7 @@ impl Member {
                 backup_writer::barrier(&devices.resources, asker)
             }
             InboxEvent::BackupConfirmed(asker, Ok(())) => {
-                return backup_writer::write(&devices.resources, replica.driver(), asker);
+                return backup_writer::write(&devices.resources, replica.driver_mut(), asker);
             }
             InboxEvent::BackupConfirmed(asker, Err(why)) => {
                 return backup_writer::refuse(&devices.resources, &asker, &why);

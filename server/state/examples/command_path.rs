@@ -21,7 +21,7 @@ use model::transaction::{
 };
 use model::version::NEWEST;
 use store_state::command::{Action, Command};
-use store_state::keystore::{Keystore, KeystoreLimits, Lookahead, View};
+use store_state::keystore::{Keystore, KeystoreLimits, View};
 use xxhash_rust::xxh3::xxh3_64;
 
 #[global_allocator]
@@ -48,7 +48,6 @@ impl Interpreter for NoScripts {
 struct Servers {
     /// The first keystore is the leader's.
     keystores: [Keystore; 3],
-    lookahead: Lookahead,
     unapplied: VecDeque<(Stamp, RunOutput)>,
     now: Stamp,
 }
@@ -58,37 +57,29 @@ fn command((stamp, done): &(Stamp, RunOutput)) -> Command<'_> {
 }
 
 impl Servers {
-    /// Brings the lookahead, the leader's view of the unapplied entries, up to date.
-    #[inline(never)]
-    fn look_ahead(&mut self) {
-        let keystore = &self.keystores[0];
-        self.lookahead.follow(keystore, u64::MAX);
-        let known = (self.lookahead.through() - keystore.applied()) as usize;
-        for entry in self.unapplied.range(known..) {
-            self.lookahead.push(keystore, Some(&command(entry)));
-        }
-    }
-
+    /// Runs a transaction on the leader, and executes its entry there.
     #[inline(never)]
     fn propose(&mut self, transaction: &Transaction) {
-        let lookahead = transaction.needs().state.then_some(&self.lookahead);
-        let view = View {
-            keystore: &self.keystores[0],
-            lookahead,
-            now: self.now,
-            facts: &ServerInfo::default,
-        };
+        let leader = &mut self.keystores[0];
+        let facts = &ServerInfo::default;
+        let view = View { keystore: leader, is_next_entry: true, now: self.now, facts };
         let budget = Budget::full(Duration::ZERO);
         let done = transaction.run(&view, &mut NoScripts, budget);
         let has_run = matches!(&done.reply, Reply::Array(all) if !all.iter().any(Reply::is_error));
         assert!(has_run, "a command has failed: {:?}", done.reply);
-        self.unapplied.push_back((self.now, done));
+        let entry = (self.now, done);
+        assert!(leader.try_run_ahead(Some(&command(&entry))), "a command cannot be undone");
+        leader.apply(leader.executed() + 1, &command(&entry));
+        self.unapplied.push_back(entry);
     }
 
     #[inline(never)]
     fn apply(&mut self, count: usize) {
         let commands: Vec<_> = self.unapplied.range(..count).map(command).collect();
-        for keystore in &mut self.keystores {
+        let [leader, followers @ ..] = &mut self.keystores;
+        leader.commit(leader.applied() + count as u64);
+        leader.sweep(usize::MAX);
+        for keystore in followers {
             let hashes: Vec<_> =
                 commands.iter().map(|command| keystore.first_key_hash(command)).collect();
             keystore.prefetch_trees(commands.iter().zip(hashes.iter().copied()));
@@ -105,7 +96,6 @@ impl Servers {
     fn fill(&mut self, template: &str, numbers: std::ops::Range<u64>) {
         for first in numbers.clone().step_by(FILL_COMMANDS as usize) {
             let part = first..numbers.end.min(first + FILL_COMMANDS);
-            self.look_ahead();
             self.propose(&transaction(template, part, numbers.end));
             self.apply(1);
         }
@@ -114,9 +104,6 @@ impl Servers {
     #[inline(never)]
     fn measure(&mut self, transactions: &[Transaction]) {
         for transaction in transactions {
-            if transaction.needs().state {
-                self.look_ahead();
-            }
             self.propose(transaction);
             if self.unapplied.len() == 2 * BATCH {
                 self.apply(BATCH);
@@ -162,7 +149,6 @@ fn main() {
     let [elements, requests] = [elements, requests].map(|it| it.parse::<u64>().expect(USAGE));
     let mut servers = Servers {
         keystores: std::array::from_fn(|_| Keystore::new(KeystoreLimits::default())),
-        lookahead: Lookahead::default(),
         unapplied: VecDeque::new(),
         now: Stamp { clock_ms: 1_800_000_000_000, offset_ms: 0, version: NEWEST },
     };

@@ -38,7 +38,7 @@ pub(super) const RELIABLE_QUEUES: &[&str] = &[
 /// Runs a transaction that has effects.
 pub(super) fn run(transaction: &Transaction, keystore: &Keystore) -> RunOutput {
     let view =
-        View { keystore, lookahead: None, now: keystore.stamp(), facts: &ServerInfo::default };
+        View { keystore, is_next_entry: false, now: keystore.stamp(), facts: &ServerInfo::default };
     let mut scripts = Scripts::new(Limits::full(Duration::from_secs(5)));
     let done = transaction.run(&view, &mut scripts, Budget::TURN);
     assert!(done.has_effects(), "{:?}", done.reply);

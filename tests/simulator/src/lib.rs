@@ -60,6 +60,8 @@
 //! - Every member can read what the leader writes (see `versions`). An old log is replayed under its
 //!   own rules, and no request is served under them (see `old_log`).
 //! - The cluster settings are the same on every node (see `settings`).
+//! - Nothing that depends on an uncommitted entry leaves a leader, and undoing such entries gives
+//!   the state of a follower (see `undo`).
 //! - No load balancer returns data that was read by a deposed leader (see `mandates`).
 //! - The sentinels agree on one master and keep it while it is healthy (see `master`).
 //! - Messages lead to progress, and none is repeated without a pause (see `silence`). No leader
@@ -193,6 +195,7 @@ mod traffic;
 mod transactions;
 mod transfers;
 mod turns;
+mod undo;
 mod unlogged;
 mod versions;
 mod votes;

@@ -44,6 +44,7 @@ use crate::steady::Steady;
 use crate::time::Times;
 use crate::trace::Trace;
 use crate::transactions::Workload;
+use crate::undo::Undo;
 use crate::versions::Versions;
 use crate::watch::Watch;
 use crate::watchers::Watchers;
@@ -76,6 +77,7 @@ pub(crate) struct World {
     pub(crate) operators: Operators,
     pub(crate) steady: Steady,
     pub(crate) times: Times,
+    pub(crate) undo: Undo,
     pub(crate) settings_seen: SeenSettings,
     pub(crate) logins: Logins,
     pub(crate) mandates: Mandates,
@@ -142,6 +144,7 @@ impl World {
         let other_db = clients.transactions.as_ref().map_or(0, Workload::other_db) as u8;
         let mut world = World {
             times: Times::default(),
+            undo: Undo::new(&plan),
             logins: Logins::default(),
             settings_seen: SeenSettings::default(),
             mandates: Mandates::default(),
@@ -434,6 +437,7 @@ impl World {
         self.check_replay(host);
         self.check_refusal(host);
         self.check_work(host);
+        self.check_undo(host);
         self.check_series(host);
         self.check_standbys(host);
         self.settle_with_lbs(host);

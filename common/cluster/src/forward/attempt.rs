@@ -178,6 +178,11 @@ impl Attempt {
         self.ids.first_sequence = self.ids.first_sequence.wrapping_add(requests as u64);
     }
 
+    /// Reverses [`Attempt::advance`], for requests whose replies were withdrawn.
+    pub fn retreat(&mut self, requests: usize) {
+        self.ids.first_sequence = self.ids.first_sequence.wrapping_sub(requests as u64);
+    }
+
     /// Decides the next step according to the table in the module documentation. `has_writes` is
     /// whether the unanswered requests include a write.
     pub fn next_step(&mut self, ended: AttemptOutcome, has_writes: bool) -> NextStep {

@@ -266,12 +266,12 @@ fn put_poll(poll: &Poll, out: &mut impl BufMut) {
 #[inline]
 fn put_transaction_head(transaction: &Transaction, out: &mut impl BufMut) {
     let Transaction { form, max_value_bytes, scope, .. } = transaction;
-    let Requirements { entry, long_work, state, interpreter, any_key, standalone } =
-        transaction.needs();
+    let Requirements { entry, long_work, interpreter, any_key, standalone } = transaction.needs();
     let mut bits = u8::from(scope.is_read_only) | u8::from(entry) << 1;
     // Send the needs of a large transaction, so that the receiver does not have to scan its body.
     if long_work {
-        for (bit, is_set) in (2..).zip([long_work, state, interpreter, any_key, standalone]) {
+        // Bit 3 tells a leader of release 1.1.0 that the transaction may read items.
+        for (bit, is_set) in (2..).zip([long_work, true, interpreter, any_key, standalone]) {
             bits |= u8::from(is_set) << bit;
         }
     }
@@ -429,9 +429,9 @@ impl Decoder<'_> {
             if bits & 4 == 0 {
                 return Transaction::with_origin(origin, body, *form, max_value_bytes);
             }
-            let [entry, long_work, state, interpreter, any_key, standalone] =
-                [1, 2, 3, 4, 5, 6].map(|bit| bits >> bit & 1 != 0);
-            let needs = Requirements { entry, state, interpreter, any_key, standalone, long_work };
+            let [entry, long_work, interpreter, any_key, standalone] =
+                [1, 2, 4, 5, 6].map(|bit| bits >> bit & 1 != 0);
+            let needs = Requirements { entry, interpreter, any_key, standalone, long_work };
             Transaction::from_validated(origin, body, needs, *form, max_value_bytes)
         });
         let mut transaction =

@@ -48,11 +48,6 @@ pub(super) enum CommandFn {
 /// A bit set of command properties.
 type Flags = u64;
 
-/// The command is *blind*: its rule never reads the draft, so stored data cannot change its result.
-/// A transaction of such commands can run without knowing the effects of earlier writes.
-pub(super) const BLIND: Flags = 1;
-/// The command has the options of `SET`. With some of them, such as `NX`, it is not blind.
-pub(super) const SET_OPTIONS: Flags = 1 << 1;
 /// See [`Spec::reaches_any_key`].
 pub(super) const ANY_KEY: Flags = 1 << 2;
 /// The command affects all users, so a user who may access only the keys with a given prefix may
@@ -183,7 +178,7 @@ impl Spec {
         keys: &'static [KeySpec],
         verb: Verb,
     ) -> Spec {
-        Spec::new(name, arity, keys, CommandFn::Connection).with(NO_SCRIPT | BLIND).handled_by(verb)
+        Spec::new(name, arity, keys, CommandFn::Connection).with(NO_SCRIPT).handled_by(verb)
     }
 
     /// Describes a command whose first argument selects one of the subcommands in `members`.
@@ -313,19 +308,6 @@ impl Spec {
     #[inline]
     pub(crate) fn has_one_key(&self) -> bool {
         matches!(self.keys, ONE_KEY)
-    }
-
-    /// Returns whether this call's effects and reply are independent of the stored data.
-    #[inline]
-    pub fn is_blind<'a>(&self, args: impl Iterator<Item = &'a [u8]>) -> bool {
-        // These options make `SET` read the old item. The value of another option may be mistaken
-        // for one of them. That is harmless, because the command is then merely treated as one that
-        // reads.
-        const READING: &[&str] = &["nx", "xx", "get", "keepttl", "ifeq", "ifne", "ifdeq", "ifdne"];
-        let reads = |arg| READING.iter().any(|name| is_keyword(arg, name));
-        // `SET key value` has three arguments, and any options follow them.
-        let has_options = self.has_flag(SET_OPTIONS) && args.size_hint().1 != Some(3);
-        self.has_flag(BLIND) && !(has_options && args.skip(3).any(reads))
     }
 
     /// Returns whether the command may access keys other than those of [`Spec::keys_of`] in the

@@ -80,7 +80,7 @@ impl SnapshotPart {
                 break;
             }
         }
-        draft.encode(true, &mut part.changes);
+        draft.encode(&mut part.changes);
         Ok(part)
     }
 

@@ -15,7 +15,7 @@
 //! are those changes in the form in which the log stores them.
 //!
 //! **Only the leader runs commands and scripts that write.** It runs them against the state at the
-//! end of its log, which includes entries that it has proposed but not yet applied. If the
+//! end of its log, which includes entries that are not committed yet. If the
 //! transaction's entry is ever committed, it follows exactly those entries. The effects are
 //! therefore correct, and a bug in a command or an interpreter cannot make replicas diverge. A
 //! read-only transaction needs no entry: any server can run it against its keystore, just as it
@@ -114,9 +114,6 @@ pub enum SaveMode {
 pub struct Requirements {
     /// Whether the transaction needs a log entry.
     pub entry: bool,
-    /// Whether the transaction needs the current items. If not, its effects are the same in any
-    /// state.
-    pub state: bool,
     /// Whether the transaction needs the script interpreter.
     pub interpreter: bool,
     /// Whether the transaction may access keys other than [`Transaction::keys`].
@@ -136,7 +133,6 @@ impl Requirements {
     {
         self.entry |= spec.access != Access::Read;
         self.interpreter |= spec.access == Access::Script;
-        self.state |= !spec.is_blind(words.clone());
         self.any_key |= spec.reaches_any_key();
         self.standalone |= shape == ReplyShape::Single && spec.is_standalone(words);
     }
@@ -209,17 +205,11 @@ impl Transaction {
                     && form != ReplyEncoding::Packed;
             }
         });
-        let conditions = conditions.ok_or(TransactionError::Malformed)?;
-        (needs.state, arg_count) = (needs.state || conditions > 0, arg_count + conditions);
+        arg_count += conditions.ok_or(TransactionError::Malformed)?;
 
         // The top bits of the first byte request key tracking, which only Redis clients can use.
-        if body[0] > body::SHAPE_BITS {
-            if form == ReplyEncoding::Packed {
-                return Err(TransactionError::Malformed);
-            }
-            // A tracked transaction needs the state, because its footprint reports its position in
-            // the log.
-            needs.state = true;
+        if body[0] > body::SHAPE_BITS && form == ReplyEncoding::Packed {
+            return Err(TransactionError::Malformed);
         }
 
         // Only a transaction that needs long work can exceed the size limits.
@@ -641,19 +631,6 @@ impl Transaction {
         let mut body = BytesMut::from(std::mem::take(&mut self.body));
         body[0] = body[0] & SHAPE_BITS | tracked as u8;
         self.body = body.freeze();
-        self.needs.state = true;
-    }
-
-    /// Starts recording the footprint, and returns its log index. Returns `None` if the transaction
-    /// is not tracked.
-    #[inline]
-    fn begin_footprint(&self, draft: &mut Draft<'_>) -> Option<u64> {
-        match self.tracked() {
-            Tracked::Nothing => return None,
-            Tracked::Changes => {}
-            Tracked::Reads => draft.footprint = Some(Box::default()),
-        }
-        Some(draft.revision())
     }
 }
 
@@ -663,10 +640,10 @@ impl RunOutput {
     /// on them. `WRONGTYPE` is wrapped like a normal reply, because it reveals information about an
     /// item.
     #[cold]
-    fn add_footprint(&mut self, index: u64, draft: &mut Draft<'_>) {
+    fn add_footprint(&mut self, draft: &mut Draft<'_>) {
         if !self.reply.is_error() || self.reply == WRONG_TYPE {
             let mut footprint = draft.footprint.take().map_or_else(Footprint::default, |it| *it);
-            footprint.index = index;
+            footprint.index = draft.revision();
             footprint.add_effects(&self.effects(None, &[]));
             self.reply = footprint.wrap_reply(std::mem::replace(&mut self.reply, Reply::Nil));
         }

@@ -11,7 +11,7 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::body::{Parts, ReplyShape};
+use super::body::{Parts, ReplyShape, Tracked};
 use super::{ReplyEncoding, Transaction};
 use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Budget, DeferredTrees, Draft, Effects, Interpreter, OUT_OF_MEMORY,
@@ -57,6 +57,23 @@ pub struct RunOutput {
 }
 
 impl RunOutput {
+    /// Returns the result of a transaction that was not run, which has no effects.
+    pub fn of_reply(reply: Reply) -> Self {
+        RunOutput {
+            reply,
+            keys_read: 0,
+            hits: 0,
+            work_bytes: 0,
+            is_unfinished: false,
+            needs_memory: false,
+            observed_revision: false,
+            observed_time: false,
+            flushes: OwnedFlushes::default(),
+            changes: Vec::new(),
+            deferred: DeferredTrees::default(),
+        }
+    }
+
     /// Discards the effects, and replaces the reply with `error`.
     pub fn abort(&mut self, error: Reply) {
         (self.reply, self.flushes, self.changes) = (error, OwnedFlushes::default(), Vec::new());
@@ -148,9 +165,12 @@ impl Transaction {
         draft.peeks = self.peeks;
         draft.is_resp3 = self.form == ReplyEncoding::Resp3;
         draft.is_logged = self.needs.entry;
+        let tracked = self.tracked();
+        if tracked == Tracked::Reads {
+            draft.footprint = Some(Box::default());
+        }
 
         // Run the commands.
-        let tracked_at = self.begin_footprint(&mut draft);
         let result = self.run_commands(&parts, source, &mut draft, interpreter);
         let (keys_read, hits) = draft.reads;
         let work_bytes = draft.work_bytes();
@@ -174,7 +194,7 @@ impl Transaction {
             work_bytes,
             is_unfinished,
             needs_memory,
-            observed_revision: draft.learned.revision.get(),
+            observed_revision: draft.learned.revision.get() || tracked != Tracked::Nothing,
             observed_time: draft.learned.time,
             flushes,
             changes,
@@ -186,10 +206,10 @@ impl Transaction {
         // derived from the changes, so it is added afterward.
         let is_logged = self.needs.entry && !is_undone;
         if is_logged {
-            (done.flushes, done.deferred) = draft.encode(self.needs.state, &mut done.changes);
+            (done.flushes, done.deferred) = draft.encode(&mut done.changes);
         }
-        if let Some(index) = tracked_at {
-            done.add_footprint(index, &mut draft);
+        if tracked != Tracked::Nothing {
+            done.add_footprint(&mut draft);
         }
 
         // The log stores both the changes and the reply, so their combined size is limited.

@@ -59,6 +59,16 @@ impl<P: Payload> Node<P> {
     /// leadership, or has too many uncommitted bytes.
     pub fn propose(&mut self, now: Time, payload: P) -> Result<(Index, Term), ProposeError> {
         self.advance(now);
+        self.check_proposal()?;
+        Ok(self.append_own(Body::Command(payload)))
+    }
+
+    /// Checks that the next call of [`Node::propose`] will succeed.
+    ///
+    /// # Errors
+    /// Returns the error with which that call would fail.
+    #[inline]
+    pub fn check_proposal(&self) -> Result<(), ProposeError> {
         let Role::Leader(leader) = &self.role else {
             return Err(ProposeError::NotLeader { leader: self.leader });
         };
@@ -71,7 +81,7 @@ impl<P: Payload> Node<P> {
         if self.log.bytes_from(settled + 1) >= self.config.max_uncommitted_bytes {
             return Err(ProposeError::Full);
         }
-        Ok(self.append_own(Body::Command(payload)))
+        Ok(())
     }
 
     /// Appends a membership change. A new learner gets the id that `membership().next_id` had

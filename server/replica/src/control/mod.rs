@@ -484,6 +484,9 @@ impl Replica {
         if let Some(why) = driver.local.committed.unreadable() {
             shutdown.refuse(why.to_owned());
         }
+        if let Some(mismatch) = driver.keystore().undo_mismatch() {
+            shutdown.end(NeedsRestart::memory_failed(mismatch).into());
+        }
         let Files { log, checkpoints, snapshots, .. } = &mut self.files;
         snapshots.install_if_ready(actions.persist.is_some(), log, checkpoints, devices);
         let has_changed = std::mem::take(&mut actions.changed);
@@ -603,7 +606,7 @@ impl Replica {
     /// the next start replays the log.
     pub fn close(&mut self, devices: &mut impl LogStore) -> Option<(FrozenKeystore, SnapshotMeta)> {
         self.files.note_commit(&self.driver, devices);
-        self.files.last_checkpoint(&self.driver)
+        self.files.last_checkpoint(&mut self.driver)
     }
 }
 

@@ -59,7 +59,7 @@ pub(super) fn claim(driver: &Driver, in_force: &EffectiveSettings) -> Claim {
         leader,
         last: (node.min_term_at(node.last_index()), node.last_index()),
         applied: driver.keystore().applied(),
-        writes: driver.keystore().position().writes,
+        writes: driver.keystore().applied_totals().writes,
         forks: rivals::decode(in_force.settings().get(FORKS)),
         knows_forks: in_force.is_confirmed(),
         has_stopped: false,

@@ -185,11 +185,11 @@ pub(crate) fn needs_another_barrier(driver: &Driver) -> bool {
 
 /// Freezes the keystore and writes the backup on another thread. Called once the barrier has been
 /// reached.
-pub(crate) fn write(resources: &Resources, driver: &Driver, asker: BackupRequester) {
+pub(crate) fn write(resources: &Resources, driver: &mut Driver, asker: BackupRequester) {
     if driver.local.awaits_snapshot {
         return refuse(resources, &asker, "the server is installing a snapshot");
     }
-    let frozen = driver.keystore().freeze();
+    let frozen = driver.freeze();
     let Some(meta) = driver.node().snapshot_meta(frozen.applied()) else {
         return refuse(resources, &asker, "the server has just installed a snapshot");
     };

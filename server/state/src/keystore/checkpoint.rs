@@ -443,7 +443,10 @@ mod tests {
             };
             let head = ItemFields { item, database: DatabaseId(0), index: 1 };
             let mut bytes = Vec::new();
-            Item::build(&mut Default::default(), &head).borrowed().encode(&mut bytes);
+            crate::keystore::items::Scratch::default()
+                .write(&head, b"", crate::keystore::items::Usage::UNKNOWN)
+                .borrowed()
+                .encode(&mut bytes);
             let mut part = Restorer::new(hasher, 1);
             part.put(None, &bytes).unwrap();
             part

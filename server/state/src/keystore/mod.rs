@@ -24,7 +24,8 @@
 //!   `budget`).
 //!
 //! The rules for writes are in [`model::operation`]. A transaction runs on the leader, against a
-//! [`View`] that includes the [`Lookahead`], and only its effects are applied here.
+//! [`View`], and only its effects are applied here. The leader applies them before their entry is
+//! committed, and can [undo](Keystore::rewind) them until then (see `undo`).
 //!
 //! `apply` ignores the memory limit. The leader checks [`Keystore::excess_after`] before it
 //! proposes an entry.
@@ -46,13 +47,14 @@ mod tests;
 
 pub use checkpoint::{FrozenKeystore, Program, Restorer, RetainedBytes, Sections};
 pub use dataset::export::{Export, ExportStop};
+pub use dataset::undo::UndoMismatch;
 pub use dataset::{Evicted, KeystoreLimits, Reclaimed, Victims, encode_settings};
 pub use feeds::{Excerpt, Gap, History, HistoryPolicy, Ring};
 pub use indexes::{common_prefix, index_key};
 pub use items::{Databases, GROUPS, ItemLiveness, KeyHasher, Position, Sum, Work, WorkShare};
 pub use machine::prefetch::ItemPrefetch;
-pub use machine::{Applied, Keystore, PostWriteView};
+pub use machine::{Applied, AppliedTotals, Keystore, PostWriteView, can_undo_effects};
 pub use model::item::ItemView;
 pub use model::limits::{ITEM_OVERHEAD_BYTES, item_bytes};
 pub use model::response::PREFETCH_KEYS;
-pub use read::{ItemListing, Listing, Lookahead, Page, View};
+pub use read::{ItemListing, Listing, Page, View};

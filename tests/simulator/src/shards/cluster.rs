@@ -10,7 +10,7 @@ use cluster::control::ToLb;
 use cluster::ids::ClusterId;
 use lb::cluster::registry::LinkId;
 use model::request::Request;
-use model::shards::{Layout, Member};
+use model::shards::{ImportStage, Layout, Member};
 use raft::{Index, Time};
 use replica::control::Input;
 use replica::requests::{Forwarder, Now};
@@ -162,8 +162,17 @@ impl Cluster {
     }
 
     fn newest(&self) -> &Server {
-        let applied = |server: &&Server| server.driver().keystore().applied();
+        let applied = |server: &&Server| {
+            let keystore = server.driver().keystore();
+            (keystore.applied(), !keystore.is_ahead())
+        };
         self.servers.iter().max_by_key(applied).expect("the cluster runs")
+    }
+
+    /// Undoes the entries that the leader has executed ahead, so that [`Cluster::keystore`] has only
+    /// committed ones.
+    pub(super) fn rewind(&mut self) {
+        self.servers.iter_mut().for_each(Server::rewind);
     }
 
     /// Returns the newest state that a running server has applied.
@@ -182,7 +191,8 @@ impl Cluster {
     }
 
     /// Returns the state from which `store restore` would start a copy of this cluster.
-    pub(super) fn backup(&self) -> Checkpoint {
+    pub(super) fn backup(&mut self) -> Checkpoint {
+        self.rewind();
         let server = self.newest();
         let term = server.driver().node().term().max(1);
         let mut backup = Checkpoint::of(server.driver().keystore(), term, true);
@@ -428,6 +438,14 @@ impl Cluster {
 
     /// Checks a server's state, and records its layout if no other server has applied more.
     fn observe(&mut self, host: usize, observer: Observer<'_>) -> Result<(), Violation> {
+        // The observers read the committed items when the layout changes, and before a handover.
+        let layout = self.servers[host].driver().keystore().settings().recorded_layout();
+        let import = layout.and_then(|it| it.moves.import.as_ref());
+        if self.layouts.last().map(Option::as_ref) != Some(layout)
+            || import.is_some_and(|it| it.stage == ImportStage::Prepared)
+        {
+            self.servers[host].rewind();
+        }
         let keystore = self.servers[host].driver().keystore();
         if keystore.applied() <= self.applied {
             return Ok(());

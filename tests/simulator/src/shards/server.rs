@@ -97,6 +97,11 @@ impl Server {
         self.replica.handle_input(now, input, &mut self.devices);
     }
 
+    /// Undoes the entries that the server has executed ahead of their commit.
+    pub(super) fn rewind(&mut self) {
+        self.replica.driver_mut().keystore_mut().rewind();
+    }
+
     /// Runs a turn if the server has work, and returns whether it did. The turn obeys `limits`.
     pub(super) fn turn(&mut self, now: Now, limits: KeystoreLimits) -> bool {
         let Server { replica, devices, has_input } = self;
@@ -106,6 +111,10 @@ impl Server {
         // Each change of the cluster's settings resets the limits.
         if replica.driver().keystore().limits() != limits {
             replica.driver_mut().keystore_mut().set_limits(limits);
+        }
+        // Undo the uncommitted entries now and then, as a checkpoint would.
+        if (now.mono_us / 1000).is_multiple_of(13) {
+            replica.driver_mut().keystore_mut().rewind();
         }
         replica.handle_timeout(now, devices);
         loop {

@@ -119,7 +119,8 @@ pub(super) struct Encoder<'a, F> {
     pub(super) max_tree_bytes: usize,
     /// Client strings longer than this are stored in chunks.
     pub(super) max_flat_bytes: usize,
-    /// Returns the value that a key will have just before the effects are applied, if known.
+    /// Returns the value that a key will have just before the effects are applied, if a diff
+    /// against it is worth trying.
     pub(super) old_value: F,
 }
 

@@ -48,7 +48,7 @@ impl Draft<'_> {
     /// 0, are kept.
     pub fn flush(&mut self, db: Db) {
         self.flushes.insert(db);
-        self.charge(self.unapplied_keys(db) * BYTES_PER_ITEM / 8);
+        self.charge(self.changed.len() * BYTES_PER_ITEM / 8);
         for ((_, key), changed) in self.changed.iter_mut().filter(|((of, _), _)| *of == db) {
             changed.take_if(|ChangedItem { item, .. }| {
                 let deadline_ms = item.expires_ms.map_or(0, |_| 1);
@@ -72,7 +72,7 @@ impl Draft<'_> {
     /// byte count does not.
     pub fn size(&mut self, db: Db) -> Size {
         self.has_read = true;
-        self.charge(self.unapplied_keys(db) * BYTES_PER_ITEM);
+        self.charge(self.changed.len() * BYTES_PER_ITEM);
         let mut size = if self.is_flushed(db) {
             let locks = if db == 0 { self.source.locks().len() } else { 0 };
             self.charge(locks * BYTES_PER_ITEM);
@@ -98,11 +98,6 @@ impl Draft<'_> {
     pub(crate) fn count_locks(&mut self) -> usize {
         self.has_read = true;
         self.source.locks().len()
-    }
-
-    /// Returns the number of changed keys that a pass over the database has to examine.
-    fn unapplied_keys(&self, db: Db) -> usize {
-        self.changed.len() + self.source.unapplied_keys(self.numbering.swap().origin(db))
     }
 }
 

@@ -79,10 +79,9 @@ pub(super) const SPLICE_FIELDS_BYTES: usize = 64;
 /// The effects of a transaction, and its reply.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Effects<'a> {
-    /// The leader's assumption about the preceding log entries. The leader runs a transaction
-    /// before those entries are applied, so it has to predict which of them will be skipped. The
-    /// guard identifies those entries, and the effects are applied only if the prediction was
-    /// correct. `None` if the effects do not depend on any state.
+    /// A hash of the earlier entries that were skipped in the state from which the effects were
+    /// computed. The effects are applied only if the keystore has the same hash. `None` if they do
+    /// not depend on any state.
     pub guard: Option<u64>,
     /// The databases to empty.
     pub flushes: Flushes<'a>,

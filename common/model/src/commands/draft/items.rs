@@ -493,19 +493,10 @@ impl<'a> Draft<'a> {
     /// A new tree larger than the budget's `encoded_tree_bytes` is *deferred*: to save memory,
     /// `out` gets only a placeholder for it. Before the changes are logged, `DeferredTrees::expand`
     /// must be called to replace the placeholders with the trees' contents.
-    ///
-    /// `has_state` indicates that the source is exactly the state to which the effects will be
-    /// applied. It is `false` for a transaction whose effects are the same in any state, such as a
-    /// plain `SET`. The leader may run such a transaction against a source that lacks the earlier
-    /// log entries that are not applied yet, so its values are never logged as diffs.
-    pub(crate) fn encode(
-        &mut self,
-        has_state: bool,
-        out: &mut Vec<u8>,
-    ) -> (OwnedFlushes, DeferredTrees) {
-        debug_assert!(has_state || !self.has_read, "a write-only (blind) command read the state");
-        // The encoder logs a new value as a diff against the old one, if that is known for certain.
-        let old_value = |db, key: &[u8]| Some(has_state.then(|| self.stored(db, key))??.value);
+    pub(crate) fn encode(&mut self, out: &mut Vec<u8>) -> (OwnedFlushes, DeferredTrees) {
+        // The encoder logs a new value as a diff against the old one. A transaction that has read
+        // nothing, such as a plain `SET`, rarely keeps part of that value, so skip the lookup.
+        let old_value = |db, key: &[u8]| Some(self.has_read.then(|| self.stored(db, key))??.value);
         let encoder = Encoder {
             flushes: self.flushes.view(),
             offset_ms: self.now.offset_ms,

@@ -68,7 +68,8 @@ pub trait Source {
         self.now().clock_ms
     }
 
-    /// Returns the index of the last log entry included in this state.
+    /// Returns the index of a log entry as of which everything that was read so far is current. For
+    /// a write, that is the last entry before its own.
     fn revision(&self) -> u64;
 
     /// Returns the most recently issued CAS token.
@@ -105,12 +106,6 @@ pub trait Source {
     /// Returns the [high](FIRST_HIGH_DB) databases that may contain items.
     fn high_databases(&self) -> Vec<Db> {
         (FIRST_HIGH_DB.into()..DATABASES).filter(|db| self.size(*db).items > 0).collect()
-    }
-
-    /// Returns the number of keys changed by entries that have not been applied yet.
-    /// [`Source::size`] examines each of these keys.
-    fn unapplied_keys(&self, _db: Db) -> usize {
-        0
     }
 
     /// Visits the keys in one small part of a database. Returns the cursor of the next part and the
@@ -310,6 +305,8 @@ pub struct MaintenanceStats {
     pub ticks_per_second: u64,
     pub interpreter_bytes: u64,
     pub client_buffer_bytes: u64,
+    /// The memory that a leader needs to undo the entries that are not committed yet.
+    pub undo_bytes: u64,
     /// The number of expired and flushed items whose memory has not been freed yet.
     pub dead_items: u64,
     pub reclaimed_items: u64,

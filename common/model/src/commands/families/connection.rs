@@ -7,7 +7,7 @@ use crate::commands::arguments::database;
 use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::wrong_arity;
-use crate::commands::spec::{ADMIN, ALL_KEYS, ANY_KEY, BLIND, FAST, NO_AUTH, NO_KEY, Spec, Verb};
+use crate::commands::spec::{ADMIN, ALL_KEYS, ANY_KEY, FAST, NO_AUTH, NO_KEY, Spec, Verb};
 
 pub(crate) const TRANSACTIONS: &[Spec] = &[
     Spec::connection("multi", 1, NO_KEY, Verb::Multi).with(FAST).acl(category::TRANSACTION),
@@ -23,13 +23,10 @@ pub(crate) const COMMANDS: &[Spec] = &[
         .acl(category::CONNECTION),
     Spec::connection("auth", -2, NO_KEY, Verb::Auth).with(NO_AUTH | FAST).acl(category::CONNECTION),
     Spec::read("ping", -1, NO_KEY, ping)
-        .with(BLIND | FAST)
+        .with(FAST)
         .handled_by(Verb::Ping)
         .acl(category::CONNECTION),
-    Spec::read("echo", 2, NO_KEY, echo)
-        .with(BLIND | FAST)
-        .handled_by(Verb::Echo)
-        .acl(category::CONNECTION),
+    Spec::read("echo", 2, NO_KEY, echo).with(FAST).handled_by(Verb::Echo).acl(category::CONNECTION),
     Spec::read("select", 2, NO_KEY, select)
         .with(ANY_KEY | FAST)
         .handled_by(Verb::Select)

@@ -29,8 +29,7 @@ use crate::commands::arguments::{count_at_least, is_keyword, number};
 use crate::commands::draft::{Backlog, CommandResult, Draft, Item, Reply};
 use crate::commands::errors::{NOT_AN_INTEGER, SYNTAX_ERROR, error_quoting};
 use crate::commands::spec::{
-    ALL_KEYS, ANY_KEY, AT_LEADER, BLIND, DENY_OOM, FULL_PERMISSIONS, INTERNAL, NO_KEY, ONE_KEY,
-    Spec,
+    ALL_KEYS, ANY_KEY, AT_LEADER, DENY_OOM, FULL_PERMISSIONS, INTERNAL, NO_KEY, ONE_KEY, Spec,
 };
 use crate::item::ItemType;
 use crate::limits::MAX_REPLY_DEPTH;
@@ -41,7 +40,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("item.watch", -2, ALL_KEYS, watch).with(INTERNAL),
     Spec::read("item.longest", 1, NO_KEY, longest).with(DASHBOARD_FLAGS),
     Spec::read("item.hottest", 1, NO_KEY, hottest).with(DASHBOARD_FLAGS),
-    Spec::read("item.echo", 2, NO_KEY, echo).with(INTERNAL | BLIND),
+    Spec::read("item.echo", 2, NO_KEY, echo).with(INTERNAL),
 ];
 
 /// The flags of the dashboard's commands. They need full permissions because they reveal all users'
@@ -153,8 +152,10 @@ fn check_hash(draft: &mut Draft<'_>, packed: &[u8]) -> Result<(), Reply> {
 }
 
 fn watch(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
-    let mut parts = vec![Reply::count(draft.revision())];
+    let mut parts = vec![Reply::Nil];
     parts.extend(args[1..].iter().map(|key| Reply::count(draft.peek(key).is_some())));
+    // Only now does the revision cover the keys.
+    parts[0] = Reply::count(draft.revision());
     Ok(Reply::Array(parts))
 }
 

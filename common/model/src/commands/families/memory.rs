@@ -10,7 +10,7 @@ use super::functions::Catalog;
 use crate::commands::arguments::{is_keyword, number};
 use crate::commands::draft::{CommandResult, Draft, Reply, ServerInfo};
 use crate::commands::errors::{NO_PERMISSION, SYNTAX_ERROR};
-use crate::commands::spec::{ANY_KEY, BLIND, FULL_PERMISSIONS, KeySpec, NO_KEY, Spec};
+use crate::commands::spec::{ANY_KEY, FULL_PERMISSIONS, KeySpec, NO_KEY, Spec};
 use crate::item::{ItemType, SCRIPTS_DB};
 use crate::limits::{ITEM_OVERHEAD_BYTES, MIN_ITEM_OVERHEAD_BYTES, item_bytes};
 
@@ -22,7 +22,7 @@ const MEMORY: &[Spec] = &[
     Spec::read("memory|doctor", 2, NO_KEY, doctor).with(ANY_KEY),
     Spec::read("memory|malloc-stats", 2, NO_KEY, malloc_stats).with(ANY_KEY),
     Spec::read("memory|purge", 2, NO_KEY, purge).with(ANY_KEY | FULL_PERMISSIONS),
-    Spec::read("memory|help", 2, NO_KEY, help).with(BLIND),
+    Spec::read("memory|help", 2, NO_KEY, help),
 ];
 
 /// The allocator that the `store` binary uses.

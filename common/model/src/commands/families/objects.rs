@@ -7,7 +7,7 @@ use collections::types::Set;
 use crate::commands::arguments::integer;
 use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Item, Reply};
-use crate::commands::spec::{BLIND, KeySpec, NO_KEY, Spec};
+use crate::commands::spec::{KeySpec, NO_KEY, Spec};
 use crate::item::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::family("object", OBJECT)];
@@ -17,7 +17,7 @@ const OBJECT: &[Spec] = &[
     Spec::read("object|refcount", 3, KEY, refcount).acl(category::KEYSPACE),
     Spec::read("object|idletime", 3, KEY, idletime).acl(category::KEYSPACE),
     Spec::read("object|freq", 3, KEY, freq).acl(category::KEYSPACE),
-    Spec::read("object|help", 2, NO_KEY, help).with(BLIND).acl(category::KEYSPACE),
+    Spec::read("object|help", 2, NO_KEY, help).acl(category::KEYSPACE),
 ];
 
 const KEY: &[KeySpec] = &[KeySpec::at(2)];

@@ -23,8 +23,8 @@ use crate::commands::draft::{
 };
 use crate::commands::errors::{NO_PERMISSION, error_quoting};
 use crate::commands::spec::{
-    ANY_KEY, Access, BLIND, CommandFn, FULL_PERMISSIONS, KeySpec, NO_KEY, NO_SCRIPT, PUBLISHES,
-    READ_ONLY, Spec, Verb, WRITES_IN_REDIS,
+    ANY_KEY, Access, CommandFn, FULL_PERMISSIONS, KeySpec, NO_KEY, NO_SCRIPT, PUBLISHES, READ_ONLY,
+    Spec, Verb, WRITES_IN_REDIS,
 };
 use crate::item::{CACHED_SCRIPT, ItemType, SCRIPTS_DB};
 use crate::limits::MAX_SCRIPTS_BYTES;
@@ -47,7 +47,7 @@ const SCRIPT: &[Spec] = &[
         .with(NO_SCRIPT | ANY_KEY)
         .acl(category::SCRIPTING),
     Spec::write("script|flush", -2, NO_KEY, flush)
-        .with(NO_SCRIPT | BLIND | FULL_PERMISSIONS)
+        .with(NO_SCRIPT | FULL_PERMISSIONS)
         .acl(category::SCRIPTING),
     Spec::connection("script|help", 2, NO_KEY, Verb::Node).acl(category::SCRIPTING),
     Spec::read("script|kill", 2, NO_KEY, kill)

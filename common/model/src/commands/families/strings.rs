@@ -10,23 +10,21 @@ use crate::commands::arguments::{integer, is_keyword, number};
 use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Item, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
-use crate::commands::spec::{
-    ALL_KEYS, BLIND, DENY_OOM, FAST, KeySpec, ONE_KEY, PAIRS, SET_OPTIONS, Spec,
-};
+use crate::commands::spec::{ALL_KEYS, DENY_OOM, FAST, KeySpec, ONE_KEY, PAIRS, Spec};
 use crate::item::ItemType;
 use crate::limits::MAX_READ_REPLY_BYTES;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("get", 2, ONE_KEY, get).with(FAST).acl(category::STRING),
-    Spec::write("set", -3, ONE_KEY, set).with(BLIND | SET_OPTIONS | DENY_OOM).acl(category::STRING),
+    Spec::write("set", -3, ONE_KEY, set).with(DENY_OOM).acl(category::STRING),
     Spec::write("setnx", 3, ONE_KEY, msetnx).with(DENY_OOM | FAST).acl(category::STRING),
-    Spec::write("setex", 4, ONE_KEY, setex).with(BLIND | DENY_OOM).acl(category::STRING),
-    Spec::write("psetex", 4, ONE_KEY, psetex).with(BLIND | DENY_OOM).acl(category::STRING),
+    Spec::write("setex", 4, ONE_KEY, setex).with(DENY_OOM).acl(category::STRING),
+    Spec::write("psetex", 4, ONE_KEY, psetex).with(DENY_OOM).acl(category::STRING),
     Spec::write("getset", 3, ONE_KEY, getset).with(DENY_OOM | FAST).acl(category::STRING),
     Spec::write("getdel", 2, ONE_KEY, getdel).with(FAST).acl(category::STRING),
     Spec::write("getex", -2, ONE_KEY, getex).with(FAST).acl(category::STRING),
     Spec::read("mget", -2, ALL_KEYS, mget).with(FAST).acl(category::STRING),
-    Spec::write("mset", -3, PAIRS, mset).with(BLIND | DENY_OOM).acl(category::STRING),
+    Spec::write("mset", -3, PAIRS, mset).with(DENY_OOM).acl(category::STRING),
     Spec::write("msetnx", -3, PAIRS, msetnx).with(DENY_OOM).acl(category::STRING),
     Spec::write("msetex", -4, &[KeySpec::CountedPairs(1)], msetex)
         .with(DENY_OOM)

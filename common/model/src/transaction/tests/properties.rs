@@ -168,7 +168,6 @@ fn every_command_behaves_as_its_spec_declares() {
             // Force a log entry, because otherwise changes made by a supposedly read-only command
             // would go unnoticed.
             transaction.force_log_entry();
-            store.reads.set(0);
             let done = store.run(&transaction);
             let effects = done.effects(None, &[]);
             let is_unchanged = effects.flushes.is_empty() && effects.changes.is_empty();
@@ -180,7 +179,6 @@ fn every_command_behaves_as_its_spec_declares() {
                         .any(|named| named == (db, key))
             };
 
-            assert!(needs.state || store.reads.get() == 0, "{words:?} is not blind");
             assert!(needs.entry || is_unchanged, "{words:?} writes");
             assert!(needs.any_key || effects.iter().all(|it| is_named(it.db, it.key)), "{words:?}");
             if !done.reply.is_error() {
@@ -215,12 +213,4 @@ fn every_command_is_found_by_its_name() {
         assert!(found.is_some_and(|found| std::ptr::eq(found, spec)), "{}", spec.name);
     }
     assert!(Spec::all().all(|spec| !spec.name.contains('.')));
-}
-
-#[test]
-fn plain_writes_are_blind() {
-    for line in ["set a b", "set a b EX 5", "setex a 5 b", "mset a b c d"] {
-        let words: Vec<_> = line.split(' ').collect();
-        assert!(!Store::new().transaction(ReplyShape::Single, &[&words]).needs().state, "{line}");
-    }
 }

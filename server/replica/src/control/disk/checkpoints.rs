@@ -245,7 +245,7 @@ impl Checkpoints {
     /// instead.
     pub(crate) fn final_checkpoint(
         &self,
-        driver: &Driver,
+        driver: &mut Driver,
     ) -> Option<(FrozenKeystore, SnapshotMeta)> {
         let keystore = driver.keystore();
         // Saved usage statistics identify items by hash, and only a checkpoint persists the hash
@@ -301,7 +301,7 @@ fn is_durable(driver: &Driver, meta: &SnapshotMeta) -> bool {
 
 /// Freezes the keystore and returns it with its index and membership, or returns `None` if the
 /// current state cannot be checkpointed.
-fn freeze(driver: &Driver) -> Option<(FrozenKeystore, SnapshotMeta)> {
+fn freeze(driver: &mut Driver) -> Option<(FrozenKeystore, SnapshotMeta)> {
     let index = driver.keystore().applied();
     if index == 0 || driver.keystore().is_half_applied() {
         return None;
@@ -309,5 +309,5 @@ fn freeze(driver: &Driver) -> Option<(FrozenKeystore, SnapshotMeta)> {
     let meta = driver.node().snapshot_meta(index)?;
     // A server that lost its checkpoint may not know the members yet.
     meta.membership.voters().next()?;
-    Some((driver.keystore().freeze(), meta))
+    Some((driver.freeze(), meta))
 }

@@ -226,7 +226,7 @@ impl Files {
     /// being written or replaced.
     pub(super) fn last_checkpoint(
         &self,
-        driver: &Driver,
+        driver: &mut Driver,
     ) -> Option<(FrozenKeystore, SnapshotMeta)> {
         let is_idle = !self.checkpoints.is_writing() && !driver.node().is_installing();
         if is_idle { self.checkpoints.final_checkpoint(driver) } else { None }

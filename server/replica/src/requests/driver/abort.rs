@@ -127,7 +127,6 @@ impl Driver {
         undecided.extend(self.writes.proposals.take_if(|_, job| is_forwarded(job)));
         self.abort(now, undecided, AttemptOutcome::Unanswered);
         let waiting = self.take_unexecuted(is_forwarded);
-        self.abandon_unfinished(now);
         self.abort(now, waiting, AttemptOutcome::NotExecuted);
         self.polls.return_to_senders(now, &self.local, &mut self.forwarding);
         std::mem::take(&mut self.forwarding.refused)
@@ -151,8 +150,6 @@ impl Driver {
         self.abort(now, waiting, AttemptOutcome::NotExecuted);
         let mut undecided = self.forwarding.take_sent(|_, job| is_direct(job));
         undecided.extend(self.writes.proposals.take_if(|_, job| is_direct(job)));
-        undecided
-            .extend(self.unfinished.as_mut().and_then(|(_, job)| job.take_if(|it| it.is_direct)));
         self.abort(now, undecided, AttemptOutcome::Unanswered);
     }
 
@@ -181,7 +178,8 @@ impl Driver {
         // A listing in progress would keep the old state alive.
         let listings = self.reads.lists.take_all();
         self.abort(now, listings, AttemptOutcome::NotExecuted);
-        self.abandon_unfinished(now);
+        self.undo_uncommitted();
+        self.unfinished = None;
         let polls = self.polls.take_readers();
         self.abort(now, polls, AttemptOutcome::NotExecuted);
         self.local.release()
@@ -204,19 +202,13 @@ impl Driver {
             // The snapshot may or may not include these batches' entries, so their outcome is
             // unknown here. Only a retry can reveal it, by looking up the write IDs in the
             // snapshot's sessions.
+            self.undo_uncommitted();
             let proposed = self.writes.proposals.take_up_to(meta.index);
             self.abort(now, proposed, AttemptOutcome::Unanswered);
-            self.abandon_unfinished(now);
+            self.unfinished = None;
             self.local.install(meta.index, &mut state);
         }
         self.local.node.snapshot_written(now.mono_us, meta.index, next_offset, Some(meta));
         state
-    }
-
-    /// Aborts the batch that waits for a partially applied entry, leaving its outcome unknown.
-    fn abandon_unfinished(&mut self, now: Now) {
-        if let Some((_, Some(job))) = self.unfinished.take() {
-            self.forwarding.attempt_ended(now, &self.local, job, AttemptOutcome::Unanswered);
-        }
     }
 }

@@ -15,13 +15,13 @@ use cluster::control::{Report, ToPeer};
 use model::commands::draft::Saves;
 use raft::{Entry, Envelope, Index, NodeId, Output};
 use state::command::Payload;
-use state::keystore::{Keystore, Work};
+use state::keystore::{FrozenKeystore, Keystore, Work};
 
 use self::defragmenter::Defragmenter;
 use super::forwarding::Forwarding;
-use super::job::{Job, Jobs};
+use super::job::Jobs;
 use super::local::cluster::Roster;
-use super::local::status::{Backlog, make_report};
+use super::local::status::make_report;
 use super::local::telemetry::{ProcessInfo, Published};
 use super::local::{LocalState, Node, Now};
 use super::moves::Mover;
@@ -32,6 +32,7 @@ use super::transactions::Executor;
 use super::transactions::in_doubt::InDoubt;
 use super::transactions::prune::Pruning;
 use super::writes::Writes;
+use super::writes::engine::{Engine, backlog};
 use super::writes::expiry::Expiry;
 
 /// A server's request-processing state machine, which turns inputs into actions. See [the
@@ -51,12 +52,14 @@ pub struct Driver {
     mover: Mover,
     /// Batches that are retried in every turn. Those without writes already have their read index.
     deferred: Jobs,
-    /// The partially applied entry, and the batch that waits for it.
-    unfinished: Option<(Entry<Payload>, Option<Box<Job>>)>,
+    /// The partially applied entry.
+    unfinished: Option<Entry<Payload>>,
     /// The Raft core's output, kept so that its buffers are reused.
     output: Output<Payload>,
     /// The background work that the keystore did in the last turn.
     last_work: Work,
+    /// Whether the last turn had no budget left to execute the entries that writes wait for.
+    continues_ahead: bool,
     /// When `handle_tick` last ran.
     ticked_at: raft::Time,
 }
@@ -81,6 +84,7 @@ impl Driver {
             unfinished: None,
             output: Output::default(),
             last_work: Work::default(),
+            continues_ahead: false,
             ticked_at: 0,
         }
     }
@@ -169,19 +173,25 @@ impl Driver {
 
     /// Builds the report for the load balancers.
     pub fn report(&self, uptime_secs: u64) -> Report {
-        make_report(&self.local, self.backlog(), uptime_secs)
+        let waiting = backlog(&self.reads, &self.polls, &self.writes, self.forwarding.parked.len());
+        make_report(&self.local, waiting, uptime_secs)
     }
 
-    fn backlog(&self) -> Backlog {
-        Backlog {
-            proposed: self.writes.proposals.len(),
-            reads: self.reads.len(),
-            parked: self.forwarding.parked.len(),
-            watches: self.polls.watches.len(),
-        }
+    /// Returns the components that execute entries.
+    #[inline(always)]
+    fn engine(&mut self) -> Engine<'_> {
+        let Driver { local, forwarding, executor, reads, polls, writes, .. } = self;
+        Engine { local, executor, reads, polls, writes, parked: forwarding.parked.len() }
     }
 
-    /// Returns the keystore, for checkpoints and statistics.
+    /// Takes a snapshot of the applied state, for a checkpoint or a backup. On a leader, this undoes
+    /// the uncommitted entries, which are executed again when they are needed.
+    pub fn freeze(&mut self) -> FrozenKeystore {
+        self.local.keystore.rewind();
+        self.local.keystore.freeze()
+    }
+
+    /// Returns the keystore. On a leader, its items may reflect uncommitted entries.
     pub fn keystore(&self) -> &Keystore {
         &self.local.keystore
     }
@@ -199,12 +209,12 @@ impl Driver {
     /// Takes the state for a Redis snapshot, if one should be written with the checkpoint that is
     /// starting.
     pub(crate) fn take_dump_state(&mut self) -> Option<DumpState> {
-        self.reads.saves.take_state(&self.local)
+        self.reads.saves.take_state(&mut self.local)
     }
 
     /// Returns the number of writes applied since this server started.
     pub fn changes(&self) -> u64 {
-        self.local.telemetry.changes
+        self.local.keystore.applied_totals().changes
     }
 
     /// Returns the Raft core, for inspecting its state.
@@ -274,12 +284,5 @@ impl Driver {
     /// a log entry.
     pub fn hidden_ms(&self) -> u64 {
         self.local.telemetry.hidden_ms
-    }
-
-    /// Returns two counters. The first counts the outdated entries, which had no effect because
-    /// they were computed from a different state than they were applied to. The second counts the
-    /// retried transactions that were answered with the reply stored by their earlier entry.
-    pub fn outdated_and_repeated(&self) -> (u64, u64) {
-        (self.local.telemetry.outdated, self.local.telemetry.repeated)
     }
 }

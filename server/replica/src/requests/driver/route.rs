@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use cluster::forward::{ForwardReply, Mandate, Rejection, WriteIds};
 use frontend::{Batch, LogPosition, Wait};
+use model::request::RequestKind;
 use model::request::poll::{Poll, WaiterStage};
-use model::request::{Request, RequestKind};
 use model::response::Refusal;
 use model::transaction::Transaction;
 use raft::NodeId;
@@ -18,15 +18,13 @@ use raft::NodeId;
 use super::Driver;
 use crate::requests::job::{ForwardId, Job, Jobs, Step, prefetch};
 use crate::requests::local::Now;
-use crate::requests::local::status::answer_stats;
 use crate::requests::moves::awaits_slots;
 use crate::requests::polls::waiters::waiter_stage;
-use crate::requests::reads::answer::{answer_each, claim_stale};
+use crate::requests::reads::answer::claim_stale;
 use crate::requests::reads::expiry::check_expiry;
+use crate::requests::reads::lists::is_listing;
 use crate::requests::transactions::task::TaskResult;
-use crate::requests::writes::expiry::MAX_SWEEP_SLOTS;
-use crate::requests::writes::shards;
-use crate::requests::writes::transactions::{DEADLINE_MARGIN, Proposer};
+use crate::requests::writes::transactions::DEADLINE_MARGIN;
 
 impl Driver {
     /// Handles a batch from one of this server's own clients, which may have assigned IDs to its
@@ -128,13 +126,14 @@ impl Driver {
 
     /// Passes a batch to the component that its remaining requests need.
     pub(super) fn route(&mut self, now: Now, mut job: Box<Job>) {
+        self.undo_if_deposed();
         if let Some(place) = job.follows()
-            && !self.may_follow(place, &job)
+            && !self.may_follow(now, place, &job)
         {
             return job.batch.defer_all();
         }
         let Some(need) = job.required_kind() else {
-            self.answer_reads(&mut job, false);
+            self.engine().answer_reads(&mut job);
             return job.finish();
         };
         let step = match self.local.obstacles.refusal_for_all() {
@@ -156,21 +155,17 @@ impl Driver {
 
     /// Returns whether a follow-up batch may be proposed. A follow-up batch is proposed before the
     /// previous batch of its connection is answered. Its entries must take effect only if the
-    /// previous batch's entries, at `place`, take effect too.
-    ///
-    /// That is no longer certain in two cases. If the term has changed, the previous entries may be
-    /// lost. If the guard (the leader's prediction of the state that an entry will be applied to)
-    /// has changed, they may be skipped as outdated.
+    /// previous batch's entries, at `place`, take effect too. That is no longer certain once the
+    /// term has changed.
     #[inline(never)]
-    fn may_follow(&mut self, place: LogPosition, job: &Job) -> bool {
-        let Driver { local, executor, .. } = self;
+    fn may_follow(&mut self, now: Now, place: LogPosition, job: &Job) -> bool {
+        let local = &self.local;
         let has_term = local.node.is_leader() && local.node.term() == place.term;
         has_term
             && job.has_writes()
             && local.obstacles.refusal_for_all().or(local.obstacles.refusal_for_commits()).is_none()
             && !local.blocks_writes()
-            && executor.look_ahead(local)
-            && place.guard.is_none_or(|guard| guard == executor.lookahead.guard())
+            && self.engine().run_ahead(now)
     }
 
     /// Carries out the step that one of the driver's components has returned.
@@ -182,6 +177,10 @@ impl Driver {
             Step::Forward(job) => self.forwarding.forward(now, &self.local, job),
             Step::Retry(job) => self.forwarding.retry(now, &self.local, job),
             Step::AwaitTime(job) => self.deferred.push_back(job),
+            Step::AwaitCommit(job, index) => {
+                let mark = job.mark();
+                self.reads.held.push(now, job, mark, index);
+            }
             Step::Throttle(job) => self.throttle(now, job),
         }
     }
@@ -245,7 +244,7 @@ impl Driver {
 
     /// Proposes a batch's writes on the leader, either as plain operations or as transactions.
     fn propose(&mut self, now: Now, job: Box<Job>) -> Step {
-        let Driver { local, forwarding, executor, polls, writes, .. } = self;
+        let Driver { local, forwarding, polls, writes, .. } = self;
         if local.awaits_current_format() {
             return Step::Throttle(job);
         }
@@ -258,11 +257,7 @@ impl Driver {
             Err(step) => return step,
         };
         if !job.proposes_transactions() {
-            let job = match shards::admit_operations(local, executor, stamp, job) {
-                Ok(job) => job,
-                Err(step) => return step,
-            };
-            return writes.propose(now, local, stamp, job);
+            return self.engine().propose_operations(now, stamp, job);
         }
 
         // Drop the IDs that this server assigned for forwarding, unless the batch may already have
@@ -273,7 +268,7 @@ impl Driver {
         } else if !forwarding.assign_ids_to_own_pop(now, local, &mut job) {
             return Step::Retry(job);
         }
-        Proposer { local, executor, writes, waiters: &mut polls.waiters }.propose(now, stamp, job)
+        self.engine().propose_transactions(now, stamp, job)
     }
 
     /// Answers batches of reads whose read index is applied.
@@ -305,7 +300,13 @@ impl Driver {
         // listing or a save.
         let job = check_expiry(now, local, job)?;
         let job = polls.first_readers.admit(now, local, job)?;
+        local.keystore.take_dependency();
         let job = polls.park_if_poll(now, local, job)?;
+        // A listing reads the committed state, which must first reach the one that `check_expiry`
+        // has seen.
+        if local.keystore.is_ahead() && is_listing(&job) {
+            return Err(Step::AwaitCommit(job, local.keystore.executed()));
+        }
         let Some(mut job) = reads.lists.queue_if_listing(job) else { return Ok(()) };
         if job.has_transactions {
             if let Some(mode) = job.only_transaction().and_then(Transaction::save_mode) {
@@ -326,37 +327,35 @@ impl Driver {
             return Err(Step::Route(job));
         }
         job.split_by_key_count();
-        self.answer_reads(&mut job, false);
-        match job.is_at_long_read() {
-            true => self.reads.long.begin(&self.local, &mut self.executor, job),
-            false => job.finish(),
+        let mark = job.mark();
+        self.engine().answer_reads(&mut job);
+        // The same applies to a long read as to a listing.
+        if job.is_at_long_read() {
+            self.local.keystore.depend_on_all();
+        }
+        match self.local.keystore.take_dependency() {
+            Some(index) => self.reads.held.push(now, job, mark, index),
+            None if job.is_at_long_read() => {
+                self.reads.long.begin(&mut self.local, &mut self.executor, job);
+            }
+            None => job.finish(),
         }
         Ok(())
     }
 
-    /// Answers requests from the cursor up to the next one that needs a log entry. `is_past` is
-    /// whether that write already took effect in an earlier attempt.
-    #[inline]
-    pub(super) fn answer_reads(&mut self, job: &mut Job, is_past: bool) {
-        let Some(next) = job.remaining().first() else { return };
-        let needs_entry = next.transaction().is_some_and(|it| it.needs().entry);
-        if is_past || !needs_entry || job.refusal().is_some() {
-            self.answer_reads_and_stats(job, is_past);
+    /// Continues with a batch of reads that has waited for a commit.
+    pub(super) fn end_read(&mut self, now: Now, job: Box<Job>) -> Step {
+        let job = match self.polls.park_if_poll(now, &self.local, job) {
+            Ok(job) => self.reads.lists.queue_if_listing(job),
+            Err(step) => return step,
+        };
+        match job {
+            Some(job) if job.is_at_long_read() => {
+                self.reads.long.begin(&mut self.local, &mut self.executor, job);
+            }
+            Some(job) => job.finish(),
+            None => {}
         }
-    }
-
-    fn answer_reads_and_stats(&mut self, job: &mut Job, is_past: bool) {
-        let past = is_past.then_some(&self.reads.recalled);
-        while answer_each(&mut self.local, &mut self.executor, job, past)
-            && let mut to = job.batch.responder(job.cursor)
-            && let Request::Stats { what } = to.request
-        {
-            // Sweep a little first. Otherwise the statistics would still count the items that a
-            // prefix delete (`mx`) has just removed, even if there are only a few.
-            self.local.keystore.sweep(MAX_SWEEP_SLOTS);
-            let backlog = self.backlog();
-            answer_stats(&mut self.local, backlog, what, &mut to);
-            job.advance();
-        }
+        Step::Done
     }
 }

@@ -25,7 +25,7 @@ impl Driver {
     /// [`Driver::work_in_background`].
     pub fn poll_timeout(&self) -> Time {
         let Driver { local, polls, writes, expiry, .. } = self;
-        if local.has_more_to_apply() {
+        if local.has_more_to_apply() || self.continues_ahead {
             return 0;
         }
         let core = polls.waiters.held_until().unwrap_or_else(|| local.node.next_deadline());
@@ -35,6 +35,7 @@ impl Driver {
             self.pruning.next_deadline(),
             expiry.next_report(),
             self.mover.next_deadline(),
+            self.reads.held.stalls_at(),
         ];
         let next = timers.into_iter().flatten().fold(next, Time::min);
         if local.awaits_snapshot {
@@ -132,7 +133,6 @@ impl Driver {
             keystore.limits().memory_bytes.is_some_and(|limit| keystore.memory_bytes() > limit),
         );
         keystore.survey_longest();
-        self.executor.tick(keystore);
         self.forwarding.unpark |= !self.forwarding.parked.is_empty();
         telemetry.peak_memory_bytes = telemetry.peak_memory_bytes.max(keystore.memory_bytes());
         if let Some(dump) = &mut *telemetry.saves.dump() {
@@ -165,7 +165,7 @@ impl Driver {
         self.dispatch(now, step);
         if !self.local.blocks_writes() {
             // Run these first, or a stream of long writes would starve them.
-            self.writes.evict(now, &mut self.local);
+            self.evict(now);
             self.propose_own_transactions(now);
             for job in std::mem::take(&mut self.writes.long.blocked) {
                 self.route(now, job);
@@ -176,6 +176,7 @@ impl Driver {
     /// Continues to move slots, if this shard has any to move.
     #[inline]
     pub(super) fn advance_moves(&mut self, now: Now) {
+        self.run_ahead_if_wanted(now);
         let Driver { local, executor, forwarding, polls, mover, .. } = self;
         if mover.has_lost_slots(local) {
             // End the polls of blocked commands. They poll again, and a command whose keys have
@@ -191,13 +192,35 @@ impl Driver {
     /// long write is postponed until that write ends.
     #[inline]
     pub(super) fn propose_own_transactions(&mut self, now: Now) {
-        let Driver { local, executor, reads, polls, pruning, in_doubt, .. } = self;
-        pruning.prune(now, local, executor);
-        if !local.blocks_writes() {
-            reads.saves.request_scheduled(local);
-            polls.channels.tick(now, local, executor);
-            in_doubt.tick(now, local, executor);
+        // Each step may propose an entry, and the next one needs the state after it.
+        self.run_ahead_if_wanted(now);
+        self.pruning.prune(now, &mut self.local, &mut self.executor);
+        if !self.local.blocks_writes() {
+            self.reads.saves.request_scheduled(&mut self.local);
+            self.run_ahead_if_wanted(now);
+            self.polls.channels.tick(now, &mut self.local, &mut self.executor);
+            self.run_ahead_if_wanted(now);
+            self.in_doubt.tick(now, &mut self.local, &mut self.executor);
         }
+    }
+
+    /// Executes the rest of the log if a component has recently needed the state at its end.
+    #[inline]
+    fn run_ahead_if_wanted(&mut self, now: Now) {
+        if self.local.is_state_wanted(now) {
+            self.undo_if_deposed();
+            self.engine().run_ahead(now);
+        }
+    }
+
+    /// Continues evicting, against the state at the end of the log.
+    #[inline]
+    fn evict(&mut self, now: Now) {
+        if self.local.keystore.limits().memory_bytes.is_some() {
+            self.undo_if_deposed();
+            self.engine().run_ahead(now);
+        }
+        self.writes.admission.evictions.evict(now, &mut self.local);
     }
 
     /// Collects the output of this turn into `actions`. `watch` observes the Raft core and its
@@ -222,9 +245,9 @@ impl Driver {
             }
         }
         if !self.polls.waiters.is_empty() {
-            self.polls.waiters.serve(now, &self.local, &mut self.executor, &mut self.forwarding);
+            self.polls.waiters.serve(now, &self.local, &mut self.forwarding);
         }
-        self.writes.evict(now, &mut self.local);
+        self.evict(now);
         self.reads.request_read_index(now, &mut self.local.node);
 
         // While the disk cannot accept another batch, the Raft core holds that batch back. It also
@@ -332,6 +355,8 @@ impl Driver {
     pub fn end_turn(&mut self) {
         self.last_work = self.local.keystore.end_turn();
         self.executor.pacing.end_turn();
+        self.local.ahead.is_blocked = false;
+        self.continues_ahead = std::mem::take(&mut self.local.ahead.needs_next_turn);
     }
 }
 

@@ -30,9 +30,7 @@ pub(crate) const MAX_LOGGED_BYTES: usize = 64 * 1024;
 /// retains the item for a retry.
 const REFERRED_BYTES: RangeInclusive<usize> = 512..=1024 * 1024;
 
-/// Returns the key of a `GET` whose entry may refer to the item instead of copying the reply. Such
-/// an entry must have a guard, which ensures that it is applied to the same state that the `GET`
-/// saw.
+/// Returns the key of a `GET` whose entry may refer to the item instead of copying the reply.
 #[inline]
 pub(crate) fn referred_key<'a>(read: &'a Transaction, done: &RunOutput) -> Option<&'a [u8]> {
     let is_long =

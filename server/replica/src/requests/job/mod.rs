@@ -12,27 +12,31 @@
 pub(super) mod early_reads;
 pub(super) mod items;
 pub(super) mod prefetch;
+mod progress;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::forward::{Attempt, Failure, Mandate, PendingBatch, WriteIds};
 use cluster::status::CURRENT;
 use frontend::{Batch, LogPosition, WaitTimes};
+use model::commands::Demand;
 use model::limits::{
     MAX_FORWARDED_REPLY_BYTES, MAX_KEYS_PER_STEP, MAX_READ_REPLY_BYTES, REPLY_PART_BYTES,
 };
 use model::operation::{Fetch, Operation};
-use model::request::poll::Poll;
+use model::request::poll::{KeysReply, Poll};
 use model::request::{DeferredCount, Keys, Request, RequestKind};
 use model::response::{ItemSource, ItemWithUsage, MissReason, Prefetcher, Refusal, Response};
 use model::transaction::{Reply, Transaction};
 use protocol::Replies;
-use raft::NodeId;
+use raft::{Index, NodeId};
 use state::command::RequestId;
 
 use items::reply_size;
+pub(crate) use progress::JobMark;
 
 /// A queue of batches.
 pub(super) type Jobs = VecDeque<Box<Job>>;
@@ -77,6 +81,13 @@ pub(crate) struct Job {
     /// The reply to the most recently proposed long transaction, unless its entry contains the
     /// reply.
     pub(super) encoded_reply: Option<Box<Replies>>,
+    /// Whether the write at the cursor found its session unknown, and the remaining requests go back
+    /// to their sender instead of being answered.
+    pub(super) has_lost_session: bool,
+    /// Whether the batch's transactions stopped only because an entry had to be committed first.
+    pub(super) is_at_barrier: bool,
+    /// What the first poll of a waiter has read, while that waits for a commit.
+    pub(super) first_answer: Option<Box<(KeysReply, Demand)>>,
     /// Whether the batch was forwarded and consists only of single-key gets. Such a batch is split
     /// while it is being answered, which avoids looking up each key twice.
     splits_while_replying: bool,
@@ -129,6 +140,9 @@ impl Job {
             long_read: None,
             refused_script: None,
             encoded_reply: None,
+            has_lost_session: false,
+            is_at_barrier: false,
+            first_answer: None,
             refused,
             no_session: 0,
             applied: 0,
@@ -235,11 +249,12 @@ impl Job {
         left.iter().filter_map(Request::transaction)
     }
 
-    /// Returns the remaining unrefused transactions before position `end`, with their positions.
-    pub(super) fn to_propose(&self, end: usize) -> impl Iterator<Item = (usize, &Transaction)> {
-        let left = self.batch.requests[..end].iter().enumerate().skip(self.cursor);
-        left.filter(|(position, _)| !self.refused.contains_key(position))
-            .filter_map(|(position, request)| Some((position, request.transaction()?)))
+    /// Returns the position of the first unrefused transaction among `positions`.
+    #[inline]
+    pub(super) fn next_transaction(&self, mut positions: Range<usize>) -> Option<usize> {
+        positions.find(|at| {
+            self.batch.requests[*at].transaction().is_some() && !self.refused.contains_key(at)
+        })
     }
 
     /// Refuses the writes at these positions, for this reason.
@@ -370,6 +385,16 @@ impl Job {
     /// Sends the replies to the client, or to the forwarder.
     pub(super) fn finish(self: Box<Self>) {
         self.batch.finish_with_waits(self.waits);
+    }
+
+    /// Returns whether the request at the cursor may be answered without a log entry. `is_past` is
+    /// whether the next write already took effect in an earlier attempt.
+    #[inline]
+    pub(super) fn is_at_read(&self, is_past: bool) -> bool {
+        self.remaining().first().is_some_and(|next| {
+            let needs_entry = next.transaction().is_some_and(|it| it.needs().entry);
+            is_past || !needs_entry || self.refusal().is_some()
+        })
     }
 
     /// Returns whether the transaction at the cursor counts as a write.
@@ -515,6 +540,8 @@ pub(super) enum Step {
     Retry(Box<Job>),
     /// Wait for the cluster time, for an entry that carries it, or for a checkpoint.
     AwaitTime(Box<Job>),
+    /// Continue with a confirmed read once the entry at this index is committed.
+    AwaitCommit(Box<Job>, Index),
     /// Wait for a later turn, or refuse the batch as busy if its deadline is near.
     Throttle(Box<Job>),
 }

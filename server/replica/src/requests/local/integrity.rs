@@ -197,11 +197,15 @@ impl Integrity {
             | Action::Effects(_)
             | Action::Bundle(_)
             | Action::Part(_)
-            | Action::Evict { .. } => {
-                self.commands += 1;
-            }
+            | Action::Evict { .. } => self.count_command(),
         }
         None
+    }
+
+    /// Counts a command that the next check must cover.
+    #[inline]
+    pub(crate) fn count_command(&mut self) {
+        self.commands += 1;
     }
 
     /// Reports the digest of the last check once the keystore has computed it. That happens

@@ -1,6 +1,7 @@
 //! This server's copy of the log and the data, along with its clock and health. This module holds
 //! no requests.
 
+mod ahead;
 pub(super) mod cluster;
 mod health;
 pub(super) mod integrity;

@@ -11,6 +11,7 @@ use raft::{Entry, Index, NodeId, Term, TransferError};
 use state::command::{Action, Command, Payload};
 use state::keystore::{Keystore, KeystoreLimits};
 
+use super::ahead::RunAhead;
 use super::cluster::{Roster, Versions};
 use super::health::{Obstacles, Progress};
 use super::integrity::{DigestReport, Integrity, IntegrityOptions};
@@ -28,6 +29,7 @@ pub struct LocalState {
     pub(in crate::requests) node: Node,
     pub(crate) committed: Committed,
     pub(in crate::requests) keystore: Keystore,
+    pub(in crate::requests) ahead: RunAhead,
     /// Whether the keystore is empty because its state was released to make space for a snapshot.
     pub awaits_snapshot: bool,
     pub(in crate::requests) write_lock: Option<WriteLock>,
@@ -74,6 +76,7 @@ impl LocalState {
             committed: Committed::default(),
             telemetry: Telemetry::new(&keystore),
             keystore,
+            ahead: RunAhead::default(),
             awaits_snapshot: false,
             write_lock: None,
             is_handing_over: false,

@@ -15,6 +15,7 @@ use model::commands::{HOLDS, abandoned_holds};
 use model::item::CHANNELS_DB;
 use model::response::{Response, Statistics};
 use raft::Membership;
+use state::keystore::AppliedTotals;
 
 use super::LocalState;
 use super::cluster::{dismissed, moves_of};
@@ -36,6 +37,7 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
     let status = local.node.status();
     let counters = &process.counters;
     let limits = local.keystore.limits();
+    let totals = local.keystore.applied_totals();
     Report {
         info: process.info.clone(),
         member: Some((process.cluster, ServerId(status.id.0))),
@@ -48,8 +50,8 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
         durable_index: Some(status.durable),
         members: local.roster().committed(),
         list_version: local.node.committed_membership().map_or(0, list_version),
-        keys: local.keystore.len(),
-        memory_bytes: local.keystore.memory_bytes(),
+        keys: totals.items,
+        memory_bytes: totals.memory_bytes,
         limit_bytes: limits.memory_bytes.unwrap_or(0),
         evicts: limits.memory_bytes.is_some()
             && limits.policy.evicts()
@@ -132,10 +134,11 @@ fn watch_counts(local: &LocalState, backlog: Backlog) -> WatchCounts {
     }
 }
 
-/// Answers `stats`, `stats raft`, `stats json` and memcached's other forms.
+/// Answers `stats`, `stats raft`, `stats json` and memcached's other forms. The counts of items
+/// include uncommitted entries only if the reply `awaits_commit`.
 pub(crate) fn answer_stats(
     local: &mut LocalState,
-    backlog: Backlog,
+    (backlog, awaits_commit): (Backlog, bool),
     what: &[u8],
     to: &mut Responder<'_>,
 ) {
@@ -155,6 +158,10 @@ pub(crate) fn answer_stats(
         let report = json_statistics("report", &make_report(local, backlog, uptime_s));
         return to.send(Response::Statistics(&report));
     }
+    let AppliedTotals { mut items, mut memory_bytes, .. } = local.keystore.applied_totals();
+    if awaits_commit {
+        (items, memory_bytes) = (local.keystore.len(), local.keystore.memory_bytes());
+    }
     let stats = Stats {
         pid: process.pid,
         uptime_s,
@@ -162,8 +169,8 @@ pub(crate) fn answer_stats(
         connections: &process.counters,
         port: process.info.client.port(),
         counts: counts.since(counts_at_reset),
-        items: local.keystore.len(),
-        items_bytes: local.keystore.memory_bytes(),
+        items,
+        items_bytes: memory_bytes,
         limit_bytes: local.keystore.limits().memory_bytes.unwrap_or(0),
         evicts: local.keystore.limits().policy.evicts(),
         evicted_idle_s: *evicted_idle_s,

@@ -79,16 +79,12 @@ pub(crate) struct Telemetry {
     /// The highest memory usage of the items at any tick.
     pub(crate) peak_memory_bytes: u64,
     pub(crate) hot_keys: Sampler,
-    /// The number of entries that were computed from a different state than they were applied to.
-    pub(crate) outdated: u64,
     /// The number of transactions that were answered with the reply of an earlier entry.
     pub(crate) repeated: u64,
     /// The latest time up to which expired items were hidden from reads without a log entry.
     pub(crate) hidden_ms: u64,
     /// The number of items that the server loaded at startup.
     pub(crate) loaded_items: u64,
-    /// The number of writes applied since startup, including as a follower.
-    pub(crate) changes: u64,
     pub(crate) evicted_scripts: u64,
     /// The number of expired fields whose removal this server has proposed.
     pub(crate) pruned_fields: u64,

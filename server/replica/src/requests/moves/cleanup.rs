@@ -44,7 +44,7 @@ impl Cleanup {
         let mut changes = Vec::new();
         let next = log.local.keystore.find_leftovers(&self.slots, cursor, &mut changes);
         if !changes.is_empty() {
-            let Some(index) = log.propose(stamp, None, &changes) else { return false };
+            let Some(index) = log.propose(stamp, &changes) else { return false };
             self.proposed = index;
         }
         self.cursor = next;

@@ -163,7 +163,7 @@ fn forward_pops(
     since: Time,
     sent: &mut Vec<u64>,
     mailbox: &mut Mailbox,
-    log: &Log<'_>,
+    log: &mut Log<'_>,
 ) -> bool {
     let Some(item) = log.local.keystore.get_in(CHANNELS_DB, &UNACKED) else { return false };
     let unacked = Hash::of(item.collection());
@@ -185,6 +185,11 @@ fn forward_pops(
         if data.len() >= log.executor.thresholds.part_bytes {
             break;
         }
+    }
+    if !sent.is_empty() && log.local.keystore.is_ahead() {
+        // An uncommitted entry may have requeued one of these pops.
+        log.local.keystore.rewind();
+        return forward_pops(export, since, sent, mailbox, log);
     }
     if !sent.is_empty() {
         mailbox.post(Body::Pops, data);

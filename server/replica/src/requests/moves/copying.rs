@@ -91,6 +91,8 @@ pub(super) struct Copying {
     records: Vec<u8>,
     /// `None` while `records` is being filled. Afterward, whether that copy is marked as final.
     next_is_final: Option<bool>,
+    /// The newest entry that `records` may reflect. They are sent only once it is committed.
+    exported_through: Index,
     round: Round,
     long_rounds: u32,
     /// While writes are paused: when the pause times out, and the last log index before it began.
@@ -154,7 +156,9 @@ impl Copying {
 
         // Prepare one copy while the previous one is in flight.
         loop {
-            if let Some(is_final) = self.next_is_final.take_if(|_| mailbox.is_free()) {
+            let is_committed = self.exported_through <= log.local.keystore.applied();
+            let may_post = is_committed && mailbox.is_free();
+            if let Some(is_final) = self.next_is_final.take_if(|_| may_post) {
                 (self.number, self.is_prepared) = (self.number + 1, is_final);
                 self.sent_bytes += self.records.len() as u64;
                 let (number, last_token) = (self.number, log.local.keystore.cas_counter());
@@ -169,6 +173,7 @@ impl Copying {
                 let next_pause = Some(self.next_pause_at).filter(|at| *at > log.now.mono_us);
                 return Ok(self.pause.map(|(until, _)| until).or(next_pause));
             }
+            self.exported_through = self.exported_through.max(log.local.keystore.executed());
             match log.local.keystore.continue_export(&mut self.records) {
                 None => return Err(Interruption::Restart(export.epoch)),
                 Some(ExportStop::Yielded) => return Ok(Some(0)),
@@ -196,6 +201,7 @@ impl Copying {
         let Some(stamp) = log.local.stamp(log.now) else { return Ok(None) };
         let (keystore, slots) = (&mut log.local.keystore, &export.transfer.slots);
         let answer = mailbox.ask(|| {
+            keystore.rewind();
             let libraries = keystore.get_in(CHANNELS_DB, &LIBRARIES);
             let libraries = libraries.map_or_default(|it| Hash::of(it.collection()));
             let requirements = keystore.settings().move_requirements(&libraries);

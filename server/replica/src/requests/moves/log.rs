@@ -3,12 +3,12 @@
 use model::item::{CHANNELS_DB, Stamp};
 use model::settings::SHARD_LAYOUT;
 use model::shards::{Layout, Stage};
-use model::transaction::{Edit, Effect, Effects, Source};
+use model::transaction::{Edit, Effect, Effects};
 use raft::Index;
 use state::command::{Action, HOUSEKEEPING_REPLY};
 
 use crate::requests::local::{LocalState, Now};
-use crate::requests::transactions::{Executor, view_of};
+use crate::requests::transactions::Executor;
 
 /// The parts of the server's request driver that a move needs to read the state and to propose
 /// entries.
@@ -23,10 +23,7 @@ impl Log<'_> {
     /// the entry's index, or `None` if the leader cannot write now, the shard is not active, or the
     /// change has no effect.
     ///
-    /// The layout at the end of the log is a prediction, because some entries are not applied yet.
-    /// The new entry therefore carries a [guard](Effects::guard), which cancels it if the
-    /// prediction was wrong. The entry may also be lost in a failover. Callers must therefore read
-    /// the outcome from the applied layout.
+    /// The entry may be lost in a failover, so callers must read the outcome from the applied layout.
     pub(super) fn change_layout(&mut self, change: impl FnOnce(&mut Layout)) -> Option<Index> {
         let stamp = self.local.stamp_for_own_transaction(self.now)?;
         self.change_layout_after(stamp, Vec::new(), change)
@@ -40,27 +37,21 @@ impl Log<'_> {
         mut changes: Vec<u8>,
         change: impl FnOnce(&mut Layout),
     ) -> Option<Index> {
-        self.executor.look_ahead(self.local).then_some(())?;
-        let view = view_of(self.local, Some(&self.executor.lookahead), stamp);
-        let old = view.settings()?.shard_layout().filter(|it| it.stage == Stage::Active)?;
+        self.local.require_state(self.now).then_some(())?;
+        let old = self.local.shard_layout().filter(|it| it.stage == Stage::Active)?;
         let mut new = old.clone();
         change(&mut new);
         let json = (new != *old).then(|| new.next(new.stage).to_string())?;
 
         let edit = Edit::Configure(json.as_bytes());
         Effect { db: CHANNELS_DB, key: SHARD_LAYOUT.as_bytes(), edit }.encode(&mut changes);
-        self.propose(stamp, Some(self.executor.lookahead.guard()), &changes)
+        self.propose(stamp, &changes)
     }
 
     /// Proposes an entry with the encoded `changes`. Returns its index, or `None` if the proposal
-    /// was refused. Without a [`guard`](Effects::guard), the changes apply unconditionally.
-    pub(super) fn propose(
-        &mut self,
-        stamp: Stamp,
-        guard: Option<u64>,
-        changes: &[u8],
-    ) -> Option<Index> {
-        let effects = Effects { guard, reply: HOUSEKEEPING_REPLY, changes, ..Effects::default() };
+    /// was refused.
+    pub(super) fn propose(&mut self, stamp: Stamp, changes: &[u8]) -> Option<Index> {
+        let effects = Effects { reply: HOUSEKEEPING_REPLY, changes, ..Effects::default() };
         let is_proposed = self.local.propose_stamped(self.now, stamp, Action::Effects(effects));
         is_proposed.then(|| self.local.node.last_index())
     }

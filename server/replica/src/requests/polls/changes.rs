@@ -96,7 +96,7 @@ fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesReply, Refusal
     // that the port clears those caches.
     if poll.after.is_some()
         && encoded.is_empty()
-        && keystore.next_expiry_ms().is_some_and(is_overdue)
+        && keystore.next_uncommitted_expiry_ms().is_some_and(is_overdue)
     {
         return Err(Refusal::NotLogged);
     }

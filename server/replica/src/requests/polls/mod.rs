@@ -64,7 +64,7 @@ impl Polls {
             // A watch would silently miss the changes on all other shards.
             Poll::Events(_) if local.shard_layout().is_some() => job.abandon(Refusal::Sharded),
             Poll::Events(poll) => self.watches.add(job, poll, deadline),
-            Poll::Keys(poll) => self.waiters.add(now, local, job, &poll, deadline),
+            Poll::Keys(poll) => return Err(self.waiters.add(now, local, job, &poll, deadline)),
             Poll::Messages(poll) => self.channels.add(job, &poll, deadline),
             Poll::Changes(poll) => self.changes.add(job, poll, deadline),
         }

@@ -2,9 +2,9 @@
 //! each waiter a *ticket* that fixes its place in line, and tells it when its turn has come. The
 //! messages are defined in `model::request::waiter`.
 //!
-//! A waiter that pops is woken as soon as the push is proposed, based on the lookahead (the state
-//! at the end of the leader's log). Its pop follows that push in the log, so it cannot receive an
-//! element that is never committed. A waiter that only reads is woken when the entry is applied.
+//! A waiter that pops is woken as soon as the push is executed, which is before it is committed.
+//! Its pop follows that push in the log, so it cannot receive an element that is never committed. A
+//! waiter that only reads is woken when the entry is committed, because it may read on a follower.
 //!
 //! [`Waiters`] is the driver's interface. The rest of the file has three parts, each with its own
 //! introduction: the queues of each key (`Queues`), the grouping of waiters that wait for the same
@@ -21,17 +21,16 @@ use model::item::Db;
 use model::limits::{MAX_ITEM_BYTES, MAX_POLLS, MAX_POLLS_BYTES};
 use model::request::poll::{KeysPoll, KeysReply, PollReply, QueueTicket, WaiterStage};
 use model::response::Refusal;
-use model::transaction::{Budget, Draft, Scope};
+use model::transaction::{Budget, Draft, Scope, ServerInfo};
 use raft::{Index, Time};
 use state::command::Action;
-use state::keystore::Lookahead;
+use state::keystore::View;
 
 use crate::requests::forwarding::Forwarding;
-use crate::requests::job::Job;
+use crate::requests::job::{Job, Step};
 use crate::requests::local::{LocalState, Node, Now};
 use crate::requests::polls::rechecks::Rechecks;
 use crate::requests::polls::table::{Parked, Table};
-use crate::requests::transactions::{Executor, view_of};
 
 /// The waiters at this server.
 #[derive(Default)]
@@ -55,7 +54,7 @@ impl Waiters {
         self.shared_sync.held_until
     }
 
-    /// Marks the keys of an entry as ready, when it is proposed and again when it is applied.
+    /// Marks the keys of an entry as ready. Called when the entry is executed.
     #[inline]
     pub(crate) fn signal_keys(&mut self, action: &Action<'_>) {
         match action {
@@ -88,22 +87,50 @@ impl Waiters {
         &mut self,
         now: Now,
         local: &LocalState,
-        job: Box<Job>,
+        mut job: Box<Job>,
         poll: &KeysPoll,
         deadline: Time,
-    ) {
-        let KeysPoll { ticket, db, hold, tag, .. } = *poll;
-        let db = Db::from(db);
-        ticket.into_iter().for_each(|ticket| self.queues.remove(ticket));
+    ) -> Step {
+        poll.ticket.into_iter().for_each(|ticket| self.queues.remove(ticket));
 
         // A poll without a demand only announces that the waiter has left.
         let Some(mut demand) = poll.demand() else {
-            return job.finish_with(&PollReply::Left.into_reply());
+            job.finish_with(&PollReply::Left.into_reply());
+            return Step::Done;
         };
-        let mut reply = match ticket {
-            Some(ticket) => KeysReply { ticket, ..KeysReply::default() },
-            None => self.first_answer(local, db, &mut demand),
+        let mut reply = match (poll.ticket, job.first_answer.take()) {
+            (Some(ticket), _) => KeysReply { ticket, ..KeysReply::default() },
+            (None, Some(committed)) => {
+                self.answer_or_block(now, local, job, (poll, deadline), *committed);
+                return Step::Done;
+            }
+            (None, None) => self.first_answer(local, poll.db.into(), &mut demand),
         };
+
+        // That a command can run is only a hint. But the waiter relies on the resolved IDs and on
+        // its keys having been empty, so these must come from committed entries.
+        if let Some(index) = local.keystore.take_dependency().filter(|_| poll.ticket.is_none()) {
+            if !reply.is_ready || !reply.ids.is_empty() {
+                job.first_answer = Some(Box::new((reply, demand)));
+                return Step::AwaitCommit(job, index);
+            }
+            reply.was_empty = false;
+        }
+        self.answer_or_block(now, local, job, (poll, deadline), (reply, demand));
+        Step::Done
+    }
+
+    /// Answers a poll at once if its waiter need not wait, and otherwise parks it.
+    fn answer_or_block(
+        &mut self,
+        now: Now,
+        local: &LocalState,
+        job: Box<Job>,
+        (poll, deadline): (&KeysPoll, Time),
+        (mut reply, demand): (KeysReply, Demand),
+    ) {
+        let KeysPoll { db, hold, tag, .. } = *poll;
+        let db = Db::from(db);
         // If this shard does not serve the keys, report them as ready. The command then runs, and
         // replies with the redirection or the error itself.
         if demand.is_misrouted(local.keystore.settings()) {
@@ -124,7 +151,7 @@ impl Waiters {
         }
         // The queues have no space for this poll, so it cannot be parked. Still check its keys
         // once, so that the waiter can pop the elements that are already there.
-        let is_ready = read(local, None, db, |draft| {
+        let is_ready = read(local, db, |draft| {
             wanted.wants.iter().any(|(key, want)| want.available_count(draft, key) > 0)
         });
         match is_ready || reply.was_empty {
@@ -137,7 +164,7 @@ impl Waiters {
     fn first_answer(&mut self, local: &LocalState, db: Db, demand: &mut Demand) -> KeysReply {
         self.issued += 1;
         let ticket = QueueTicket { term: local.node.term(), number: self.issued };
-        read(local, None, db, |draft| KeysReply {
+        read(local, db, |draft| KeysReply {
             ticket,
             ids: demand.resolve_ids(draft),
             is_ready: demand.must_run(draft),
@@ -153,26 +180,22 @@ impl Waiters {
     }
 
     /// Answers the polls whose turn or deadline has come.
-    pub(crate) fn serve(
-        &mut self,
-        now: Now,
-        local: &LocalState,
-        executor: &mut Executor,
-        forwarding: &mut Forwarding,
-    ) {
+    pub(crate) fn serve(&mut self, now: Now, local: &LocalState, forwarding: &mut Forwarding) {
         if !local.node.is_leader() {
             return self.return_to_senders(now, local, forwarding);
         }
         while let Some(key) = self.queues.rechecks.pop_due(now.mono_us) {
             self.queues.ready_keys.insert(key);
         }
+        let applied = local.keystore.applied();
+        self.queues.signal_committed_keys(applied);
         if self.may_wake(local, forwarding) {
-            let looks_ahead = executor.look_ahead(local);
-            self.queues.serve_ready_keys(now.mono_us, |db, key, want| {
-                let lookahead = (looks_ahead && want.consumes()).then_some(&executor.lookahead);
-                read(local, lookahead, db, |draft| Supply {
+            self.queues.serve_ready_keys(now.mono_us, applied, |db, key, want| {
+                local.keystore.take_dependency();
+                read(local, db, |draft| Supply {
                     elements: want.available_count(draft, key),
                     grows_in: want.next_available_in(draft, key),
+                    uncommitted: local.keystore.take_dependency(),
                 })
             });
         }
@@ -215,13 +238,9 @@ pub(crate) fn waiter_stage(job: &Job) -> Option<WaiterStage> {
 }
 
 /// Runs `read` on the items of database `db`. Permissions are not checked here, but with the poll.
-fn read<T>(
-    local: &LocalState,
-    lookahead: Option<&Lookahead>,
-    db: Db,
-    read: impl FnOnce(&mut Draft<'_>) -> T,
-) -> T {
-    let view = view_of(local, lookahead, local.keystore.now_stamp());
+fn read<T>(local: &LocalState, db: Db, read: impl FnOnce(&mut Draft<'_>) -> T) -> T {
+    let (keystore, facts) = (&local.keystore, &ServerInfo::default);
+    let view = View { keystore, is_next_entry: false, now: keystore.now_stamp(), facts };
     let scope = Scope::default();
     let mut draft = Draft::new(&view, &scope, MAX_ITEM_BYTES, Budget::TURN);
     draft.select(db);
@@ -246,7 +265,7 @@ fn read<T>(
 // are rate-limited.
 //
 // **Invariant.** If a queue has a waiter and more elements than claims, its key is in `ready_keys`,
-// or is due in `rechecks`.
+// is due in `rechecks`, or is in `uncommitted_keys`.
 
 /// A claim is late after this time, and ends after twice as long.
 const CLAIM_US: Time = 200_000;
@@ -304,6 +323,8 @@ struct Supply {
     elements: usize,
     /// The time after which there is another element, even if the key does not change.
     grows_in: Option<Duration>,
+    /// The uncommitted entry that the elements depend on, if any.
+    uncommitted: Option<Index>,
 }
 
 /// Elements that are reserved for a woken waiter.
@@ -326,6 +347,8 @@ struct Queue {
     claimed: usize,
     /// The earliest time for the queue's next roll call.
     next_roll_call_at: Time,
+    /// The entry whose commit wakes the queue's waiters, if they only read.
+    awaited_commit: Option<Index>,
 }
 
 /// All queues. A ticket has a poll or a claim, never both.
@@ -343,6 +366,8 @@ struct Queues {
     /// Keys that may have new elements for their waiters.
     ready_keys: BTreeSet<(Db, Bytes)>,
     rechecks: Rechecks,
+    /// Keys that become ready when the entry at the given index is committed.
+    uncommitted_keys: BTreeSet<(Index, Db, Bytes)>,
 }
 
 impl Queues {
@@ -367,6 +392,15 @@ impl Queues {
     fn signal_key_as_ready(&mut self, db: Db, key: &[u8]) {
         if let Some((key, _)) = self.by_key.get(&db).and_then(|it| it.get_key_value(key)) {
             self.ready_keys.insert((db, key.clone()));
+        }
+    }
+
+    /// Marks the keys as ready whose readers have waited for an entry up to `applied`.
+    fn signal_committed_keys(&mut self, applied: Index) {
+        while self.uncommitted_keys.first().is_some_and(|(index, ..)| *index <= applied)
+            && let Some((_, db, key)) = self.uncommitted_keys.pop_first()
+        {
+            self.signal_key_as_ready(db, &key);
         }
     }
 
@@ -438,16 +472,29 @@ impl Queues {
     }
 
     /// Wakes waiters on the ready keys.
-    fn serve_ready_keys(&mut self, now: Time, supply: impl Fn(Db, &Bytes, &Want) -> Supply) {
+    fn serve_ready_keys(
+        &mut self,
+        now: Time,
+        applied: Index,
+        supply: impl Fn(Db, &Bytes, &Want) -> Supply,
+    ) {
         let mut steps = 0;
         while steps < MAX_STEPS_PER_CALL
             && let Some((db, key)) = self.ready_keys.pop_first()
         {
             steps += 1;
-            let queues = self.by_key.get(&db).and_then(|it| it.get(&key)).into_iter().flatten();
+            let queues =
+                self.by_key.get_mut(&db).and_then(|it| it.get_mut(&key)).into_iter().flatten();
             let mut unclaimed = Vec::new();
             for (want, queue) in queues.filter(|(_, queue)| !queue.waiting.is_empty()) {
-                let Supply { elements, grows_in } = supply(db, &key, want);
+                let Supply { mut elements, grows_in, uncommitted } = supply(db, &key, want);
+                // Readers wait for the first entry that has given them an element. The latest one
+                // may never be committed at a moment at which a busy key is examined.
+                let awaited = queue.awaited_commit.take().or(uncommitted);
+                if let Some(index) = awaited.filter(|it| *it > applied && !want.consumes()) {
+                    queue.awaited_commit = (std::mem::take(&mut elements) > 0).then_some(index);
+                    self.uncommitted_keys.insert((index, db, key.clone()));
+                }
                 unclaimed.push((want.clone(), elements.saturating_sub(queue.claimed)));
                 if let Some(delay) = grows_in {
                     self.rechecks.schedule((db, key.clone()), now, delay);

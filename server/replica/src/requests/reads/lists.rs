@@ -72,7 +72,7 @@ enum Scan {
 }
 
 impl Scan {
-    fn new(waiting: &Waiting, keystore: &Keystore) -> Option<Self> {
+    fn new(waiting: &Waiting, keystore: &mut Keystore) -> Option<Self> {
         Some(match &waiting.items {
             Some(items) => Scan::Items(Box::new(ItemListing::new(keystore, items.clone()))),
             None => Scan::Page(Box::new(Listing::new(keystore, list_of(&waiting.job)?.clone()))),
@@ -118,6 +118,12 @@ impl Page for PageWriter<'_> {
     fn clear(&mut self) {
         self.0.out.clear();
     }
+}
+
+/// Returns whether the batch asks for a page of a listing.
+#[inline]
+pub(crate) fn is_listing(job: &Job) -> bool {
+    list_of(job).is_some() || items_of(job).is_some()
 }
 
 impl Lists {
@@ -201,7 +207,7 @@ impl Lists {
     }
 
     /// Starts the first queued listing that does not have to wait for the index.
-    fn begin(&mut self, keystore: &Keystore) -> Option<(Waiting, Scan)> {
+    fn begin(&mut self, keystore: &mut Keystore) -> Option<(Waiting, Scan)> {
         let at = self.waiting.iter().position(|waiting| !waiting.waits_for_index(keystore))?;
         let waiting = self.waiting.remove(at)?;
         Scan::new(&waiting, keystore).map(|scan| (waiting, scan))

@@ -6,7 +6,8 @@
 
 pub(super) mod answer;
 pub(super) mod expiry;
-mod lists;
+mod held;
+pub(super) mod lists;
 mod retained;
 pub(super) mod saves;
 
@@ -24,6 +25,7 @@ use super::local::{LocalState, Node, Now};
 use super::transactions::Executor;
 use super::transactions::task::TaskResult;
 use expiry::Unapplied;
+use held::HeldReads;
 use lists::Lists;
 use retained::RetainedReads;
 use saves::PendingSaves;
@@ -46,6 +48,7 @@ pub(super) struct Reads {
     last_request: u64,
     first_index: FirstIndex,
     pub(super) mandates: Mandates,
+    pub(super) held: HeldReads,
     /// Listings, which are answered over several turns.
     pub(super) lists: Lists,
     pub(super) long: LongReads,
@@ -235,7 +238,9 @@ impl Reads {
     }
 
     pub(super) fn take_if(&mut self, matches: impl Fn(&Job) -> bool) -> Jobs {
-        self.take_from(|_| true, matches)
+        let mut taken = self.held.take_if(&matches);
+        taken.append(&mut self.take_from(|_| true, matches));
+        taken
     }
 
     fn take_from(
@@ -253,7 +258,10 @@ impl Reads {
 
     /// Returns whether no read is waiting or running.
     pub(super) fn is_idle(&self) -> bool {
-        self.groups.is_empty() && self.lists.is_idle() && !self.long.is_running()
+        self.groups.is_empty()
+            && self.held.is_empty()
+            && self.lists.is_idle()
+            && !self.long.is_running()
     }
 
     /// Returns the number of waiting groups.
@@ -337,12 +345,13 @@ impl LongReads {
         self.running.as_ref().is_some_and(|(number, _)| *number == ran.number)
     }
 
-    /// Starts the transaction at the cursor of a confirmed batch, or queues it if another is
-    /// running.
-    pub(crate) fn begin(&mut self, local: &LocalState, executor: &mut Executor, job: Box<Job>) {
+    /// Starts the transaction at the cursor of a confirmed batch on the committed state, or queues
+    /// it if another is running.
+    pub(crate) fn begin(&mut self, local: &mut LocalState, executor: &mut Executor, job: Box<Job>) {
         if self.is_running() {
             return self.waiting.push_back(job);
         }
+        local.keystore.rewind();
         let task = executor.task(local, &job, job.cursor, local.keystore.now_stamp());
         self.running = Some((task.number, Some(job)));
         executor.spawn(task);

@@ -48,11 +48,13 @@ type RetainedLookup = Result<(ItemWithUsage<'static>, Bytes, Option<Box<Tree>>),
 struct RetainedItems {
     packed_keys: Box<[u8]>,
     items: Vec<RetainedLookup>,
+    /// The index of the write's entry.
+    index: u64,
     bytes: usize,
 }
 
 impl RetainedItems {
-    fn of(keys: &[u8], source: &impl ItemSource) -> Self {
+    fn of(keys: &[u8], source: &impl ItemSource, index: u64) -> Self {
         let mut bytes = size_of::<RetainedItems>() + keys.len();
         let mut items = Vec::with_capacity(packed_keys(keys).count());
         for key in packed_keys(keys) {
@@ -66,7 +68,7 @@ impl RetainedItems {
                 },
             ));
         }
-        RetainedItems { packed_keys: keys.into(), items, bytes }
+        RetainedItems { packed_keys: keys.into(), items, index, bytes }
     }
 }
 
@@ -130,10 +132,22 @@ impl RetainedReads {
         }
     }
 
+    /// Frees the items of the writes after the entry `applied`, which may never be committed.
+    pub(crate) fn forget_after(&mut self, applied: u64) {
+        for session in self.sessions.values_mut() {
+            let undone = session.writes.extract_if(.., |_, seen| seen.index > applied);
+            self.bytes -= undone.map(|(_, seen)| seen.bytes).sum::<usize>();
+        }
+    }
+
     /// Retains the items that were read before this write, which is about to be applied.
     pub(crate) fn keep_early_reads(&mut self, now: Now, local: &LocalState, command: &Command<'_>) {
         if let Some(id) = command.id.filter(|_| local.keystore.is_first_application(command)) {
-            self.keep(now.mono(), id, RetainedItems::of(command.reads, &local.keystore));
+            self.keep(
+                now.mono(),
+                id,
+                RetainedItems::of(command.reads, &local.keystore, local.keystore.executed()),
+            );
         }
     }
 
@@ -167,6 +181,7 @@ mod tests {
             let seen = RetainedItems {
                 packed_keys: [].into(),
                 items: Vec::new(),
+                index: 1,
                 bytes: MAX_RETAINED_BYTES / 3,
             };
             recalled.keep(Duration::from_secs(second), id, seen);

@@ -32,11 +32,16 @@ pub struct DumpState {
 
 impl DumpState {
     /// Freezes the keystore, or returns `None` if this server does not keep a Redis snapshot.
-    fn capture(local: &LocalState) -> Option<Self> {
-        let telemetry = &local.telemetry;
+    fn capture(local: &mut LocalState) -> Option<Self> {
+        let LocalState { keystore, telemetry, .. } = local;
         let writes = telemetry.counts.writes();
         telemetry.saves.dump().as_mut()?.writes = writes;
-        Some(DumpState { frozen: local.keystore.freeze(), writes, changes: telemetry.changes })
+        keystore.rewind();
+        Some(DumpState {
+            frozen: keystore.freeze(),
+            writes,
+            changes: keystore.applied_totals().changes,
+        })
     }
 }
 
@@ -67,7 +72,7 @@ impl PendingSaves {
         mode: SaveMode,
         mut job: Box<Job>,
     ) -> Step {
-        let saves = &local.telemetry.saves;
+        let saves = local.telemetry.saves.clone();
         if saves.is_memory_only() {
             job.finish_with(&MEMORY_ONLY);
             return Step::Done;
@@ -99,10 +104,9 @@ impl PendingSaves {
     /// Requests the saves and rewrites that transactions have scheduled, once their effects are
     /// applied. No long write may be in progress, because the log would not have its effects yet.
     #[inline]
-    pub(crate) fn request_scheduled(&mut self, local: &LocalState) {
-        let saves = &local.telemetry.saves;
+    pub(crate) fn request_scheduled(&mut self, local: &mut LocalState) {
         for kind in [SaveKind::Snapshot, SaveKind::Rewrite] {
-            let count = saves.scheduled(kind);
+            let count = local.telemetry.saves.scheduled(kind);
             if count == 0 || local.awaits_snapshot {
                 continue;
             }
@@ -114,9 +118,9 @@ impl PendingSaves {
                 *slot = None;
                 match kind {
                     SaveKind::Snapshot => _ = self.request(local),
-                    SaveKind::Rewrite => saves.request_rewrite(),
+                    SaveKind::Rewrite => local.telemetry.saves.request_rewrite(),
                 }
-                saves.end_scheduled(kind, scheduled.count);
+                local.telemetry.saves.end_scheduled(kind, scheduled.count);
             }
         }
     }
@@ -129,7 +133,7 @@ impl PendingSaves {
     /// Takes the state for the Redis snapshot that accompanies the checkpoint now starting, if a
     /// save was requested. A save that was triggered by a save point (Redis's `save` rules) has not
     /// frozen a state, so the current state is used.
-    pub(crate) fn take_state(&mut self, local: &LocalState) -> Option<DumpState> {
+    pub(crate) fn take_state(&mut self, local: &mut LocalState) -> Option<DumpState> {
         if !local.telemetry.saves.has_queued_save() {
             return None;
         }
@@ -138,7 +142,7 @@ impl PendingSaves {
 
     /// Requests a save of the current state, and returns the number of its checkpoint.
     #[cold]
-    fn request(&mut self, local: &LocalState) -> u64 {
+    fn request(&mut self, local: &mut LocalState) -> u64 {
         self.state = DumpState::capture(local);
         local.telemetry.saves.request_save()
     }

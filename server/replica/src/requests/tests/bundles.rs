@@ -53,7 +53,7 @@ fn retry_with_different_bundling_takes_effect_once() {
 }
 
 #[test]
-fn a_bundle_that_the_core_refuses_leaves_nothing_in_the_lookahead() {
+fn a_bundle_that_the_core_refuses_is_not_executed() {
     let mut cluster = Cluster::with(3, |config| config.max_uncommitted_bytes = 1);
     cluster.elect(1);
     let answers = [(); 2].map(|()| cluster.submit(1, "incr n, incr n"));

@@ -1,19 +1,15 @@
 //! Tests that a follow-up batch either takes effect after the preceding batch or is returned
 //! unexecuted.
 
-use cluster::forward::open_session;
-use frontend::{Batch, LogPosition};
-use state::keystore::sessions::Limits;
+use frontend::LogPosition;
 
 use super::transactions::batch;
 use super::*;
-use crate::requests::{ForwardId, Forwarder};
 
 impl Cluster {
-    /// Returns the log place of the last batch that server 1 logged with a guard.
+    /// Returns the log place of the last batch that server 1 logged.
     fn log_place(&mut self) -> LogPosition {
-        let driver = self.driver(1);
-        LogPosition { term: driver.node().term(), guard: Some(driver.executor.lookahead.guard()) }
+        LogPosition { term: self.driver(1).node().term() }
     }
 
     fn follow_up(&mut self, place: LogPosition, text: &str) -> Answer {
@@ -42,31 +38,6 @@ fn follow_up_write_is_pipelined_and_follow_up_read_is_returned() {
     cluster.run();
     first.is(":1");
     second.is(":2");
-}
-
-#[test]
-fn follow_ups_of_outdated_batch_are_returned() {
-    let mut cluster = Cluster::led(3);
-    for id in 1..=3 {
-        let limits = Limits { sessions: 1, eviction_grace_us: 0, ..Default::default() };
-        cluster.driver(id).local.keystore.limit_sessions(limits);
-    }
-    cluster.play(1, &["session a\r\n", &set("n", "0")].concat()).expect("OK\r\nSTORED\r\n");
-    // The leader does not predict that the forwarder's session will evict the client's session.
-    let now = cluster.now();
-    let from = ForwardId { from: Forwarder::LoadBalancer(1), number: 1 };
-    let open = Batch::detached(vec![open_session(0xb)]);
-    cluster.driver(1).handle_forwarded(now, from, WriteIds::default(), open);
-    cluster.ask(1, "incr n 100 @a.1.1\r\n");
-    let first = cluster.submit(1, "incr n");
-    let place = cluster.log_place();
-    // On its own, this command would need no guard.
-    let early = cluster.follow_up(place, "set n 50");
-    cluster.run();
-    first.is(":1");
-    early.is_given_back();
-    cluster.follow_up(place, "set n 60").is_given_back();
-    cluster.command(2, "get n").is("$1 1");
 }
 
 #[test]

@@ -277,7 +277,8 @@ fn new_leader_never_stamps_earlier_than_unapplied_entries() {
     assert!(cluster.driver(2).node().is_leader());
     assert!(cluster.driver(2).keystore().clock_ms() < late, "nothing of it is applied");
     let last = cluster.last_index(2);
-    cluster.ask(2, &set("k", "2")).expect_none();
+    let now = cluster.now();
+    assert!(cluster.driver(2).local.propose_internal(now, state::command::Action::Clock));
     assert_eq!(cluster.last_index(2), last + 1);
     assert!(cluster.driver(2).local.newest_stamp().clock_ms >= late);
 }

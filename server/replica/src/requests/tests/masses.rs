@@ -115,8 +115,8 @@ fn only_affected_reads_wait_for_mass_expiry() {
     while !cluster.driver(2).local.keystore.is_preparing() {
         cluster.advance_ms(10);
     }
-    cluster.command(1, "set changed 2");
-    cluster.play(1, &set("stored", "2"));
+    // Unlike a transaction, a memcached write is logged before the entries ahead of it are executed.
+    cluster.play(1, &[set("changed", "2"), set("stored", "2")].concat());
     cluster.advance_ms(50);
     let mut waiting = Vec::new();
     for id in [1, 2] {
@@ -127,7 +127,7 @@ fn only_affected_reads_wait_for_mass_expiry() {
             waiting.push(cluster.command(id, line));
         }
     }
-    cluster.command(1, "flushall");
+    cluster.play(1, "flush_all\r\n");
     cluster.advance_ms(50);
     let flushed = cluster.command(1, "get other");
     cluster.advance_ms(50);

@@ -1,6 +1,7 @@
 //! Tests for the driver's guarantees, one per test. They run up to three drivers on one thread,
 //! with a manually advanced clock.
 
+mod ahead;
 mod batches;
 mod bounds;
 mod bundles;

@@ -7,7 +7,7 @@ use state::command::Payload;
 use super::*;
 use crate::requests::job::Job;
 use crate::requests::reads::Reads;
-use crate::requests::writes::proposals::{Admitted, Cost, Proposals};
+use crate::requests::writes::proposals::Proposals;
 
 fn job(text: &str) -> Box<Job> {
     let origin = Arc::new(Answer::default());
@@ -29,40 +29,34 @@ fn a_proposed_batch_is_taken_for_its_own_entries_and_lost_to_others() {
     let term = node.term();
     let mut proposals = Proposals::default();
     for text in ["get k\r\ndelete a\r\ndelete b\r\n", "delete c\r\n", "delete d\r\n"] {
-        let cost = Cost { growth: 10, opened_sessions: 1 };
-        assert!(proposals.propose(now, node, 0.into(), job(text), &Admitted::all(cost)).is_none());
+        assert!(proposals.propose(now, node, 0.into(), job(text), usize::MAX).is_none());
     }
-    let take = |proposals: &mut Proposals, index: u64, term: u64| {
+    // Returns whether a batch is lost, whether one is answered, and whether one is finished.
+    let apply = |proposals: &mut Proposals, index: u64, term: u64| {
         let entry = committed(index, term);
-        (proposals.take_lost(&entry).is_some(), proposals.take(&entry))
+        let is_lost = proposals.take_lost(&entry).is_some();
+        let lent =
+            proposals.lend(&entry).map(|(place, job)| proposals.give_back(place, index, job));
+        proposals.applied(index);
+        [is_lost, lent.is_some(), proposals.take_finished().is_some()]
     };
-    assert!(matches!(take(&mut proposals, first - 1, term), (false, None)));
-
-    let (_, batch) = take(&mut proposals, first, term);
-    let batch = batch.expect("the first batch");
-    assert!(proposals.applied(first, batch).is_none(), "it has another entry");
-    let (_, batch) = take(&mut proposals, first + 1, term);
-    assert!(proposals.applied(first + 1, batch.expect("the same")).is_some());
-    assert_eq!(
-        (proposals.cost().growth, proposals.cost().opened_sessions),
-        (20, 2),
-        "until it is decided"
-    );
+    assert_eq!(apply(&mut proposals, first - 1, term), [false; 3]);
+    assert_eq!(apply(&mut proposals, first, term), [false, true, false], "it has another entry");
+    assert_eq!(apply(&mut proposals, first + 1, term), [false, true, true]);
 
     // The batch is aborted, but its entry still commits.
     assert_eq!(proposals.take_if(|last, _| last == first + 2).len(), 1);
     assert!(!proposals.is_idle());
-    assert!(matches!(take(&mut proposals, first + 2, term), (false, None)));
-    let is_lost = matches!(take(&mut proposals, first + 3, term + 1), (true, None));
-    assert!(is_lost, "another entry has its place");
-    assert_eq!((proposals.len(), proposals.cost().growth), (0, 0));
+    assert_eq!(apply(&mut proposals, first + 2, term), [false; 3]);
+    let replaced = apply(&mut proposals, first + 3, term + 1);
+    assert_eq!(replaced, [true, false, false], "another entry has its place");
+    assert_eq!(proposals.len(), 0);
 
-    for (text, growth) in [("delete e\r\n", 1), ("delete f\r\n", 2)] {
-        let cost = Cost { growth, opened_sessions: 0 };
-        assert!(proposals.propose(now, node, 0.into(), job(text), &Admitted::all(cost)).is_none());
+    for text in ["delete e\r\n", "delete f\r\n"] {
+        assert!(proposals.propose(now, node, 0.into(), job(text), usize::MAX).is_none());
     }
     assert_eq!(proposals.take_up_to(first + 4).len(), 1);
-    assert_eq!(proposals.cost().growth, 2, "the other one still waits");
+    assert_eq!(proposals.len(), 1, "the other one still waits");
 }
 
 #[test]

@@ -136,8 +136,10 @@ fn stats_report_waiting_batches() {
     cluster.driver(1).node_mut().campaign(now.mono_us);
     cluster.run();
     cluster.sync(1);
-    waits.expect_none();
     expect(&stats(&cluster.ask(1, "stats raft\r\n")), "waiting_parked", "0");
+    // The write is proposed once the new leader's first entry is applied.
+    cluster.sync(1);
+    waits.expect_none();
     expect(&stats(&cluster.ask(1, "stats raft\r\n")), "waiting_proposed", "1");
 }
 

@@ -96,14 +96,14 @@ fn a_failover_repeats_all_replies_also_those_of_reads() {
 }
 
 #[test]
-fn outdated_transactions_run_again_in_their_order() {
+fn transactions_see_that_an_uncommitted_write_was_skipped() {
     let mut cluster = Cluster::led(3);
     for id in 1..=3 {
         let limits = sessions::Limits { sessions: 1, eviction_grace_us: 0, ..Default::default() };
         cluster.driver(id).local.keystore.limit_sessions(limits);
     }
     cluster.play(1, &["session a\r\n", &set("n", "0")].concat()).expect("OK\r\nSTORED\r\n");
-    // The leader does not predict that the forwarder's session will evict the client's session.
+    // The forwarder's session evicts the client's session.
     let open = vec![cluster::forward::open_session(0xb)];
     let from =
         crate::requests::ForwardId { from: crate::requests::Forwarder::LoadBalancer(1), number: 1 };
@@ -119,7 +119,6 @@ fn outdated_transactions_run_again_in_their_order() {
     cluster.run();
     skipped.expect("SERVER_ERROR session unknown, not executed\r\n");
     answer.is(":1 +OK :51");
-    assert_eq!(cluster.driver(1).outdated_and_repeated().0, 1);
     cluster.command(2, "get n").is("$2 51");
 }
 

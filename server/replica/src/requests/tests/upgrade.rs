@@ -19,10 +19,17 @@ fn written_format(cluster: &mut Cluster) -> u32 {
     applied_format(cluster, 1)
 }
 
+/// Returns a new cluster that server 1 leads, and whose first entry decides its format.
+fn led_without_format() -> Cluster {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster
+}
+
 /// Returns a cluster whose logs end with an entry in `version`. Server 1 leads, and each
 /// `sync(2)` commits what it has proposed so far.
 fn with_uncommitted_entry(version: u32) -> Cluster {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = led_without_format();
     (2..=3).for_each(|id| cluster.slow_disk(id));
     let now = cluster.now();
     let mut bytes = BytesMut::new();
@@ -34,7 +41,7 @@ fn with_uncommitted_entry(version: u32) -> Cluster {
 
 #[test]
 fn newest_format_is_written_once_all_members_support_it_and_never_reverts() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = led_without_format();
     let formats = [OLDEST_PEER, NEWEST, OLDEST_PEER].map(|newest| {
         cluster.driver(1).handle_link_up(NodeId(3), newest);
         written_format(&mut cluster)
@@ -44,7 +51,7 @@ fn newest_format_is_written_once_all_members_support_it_and_never_reverts() {
 
 #[test]
 fn unknown_member_counts_as_the_previous_release() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = led_without_format();
     cluster.driver(1).local.versions = Versions::new(NEWEST);
     cluster.driver(1).handle_link_up(NodeId(2), NEWEST);
     assert_eq!(written_format(&mut cluster), OLDEST_PEER);

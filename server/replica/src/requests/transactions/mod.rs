@@ -1,9 +1,8 @@
 //! Runs transactions: writing ones on the leader, and read-only ones on any server. See
 //! `model::transaction` for the design.
 //!
-//! Writes run against the *lookahead*, the state at the end of the leader's log, so that they need
-//! not wait for earlier entries to be applied. The resulting entry carries a *guard*, with which
-//! the keystore detects that the entry was computed from a different state than it is applied to.
+//! A write runs against the state at the end of the leader's log, which includes the entries that
+//! are not committed yet (see `writes/engine.rs`).
 //!
 //! A transaction first runs on the event loop, within one turn's budget. If it needs more, it is
 //! *long*: that run is discarded, and the transaction runs again as a [`Task`] on a thread, against
@@ -25,20 +24,15 @@ use model::item::Stamp;
 use model::limits::{DEFAULT_SCRIPT_TIME, MAX_SCRIPT_TIME, REPORT_INTERVAL};
 use model::settings::SCRIPT_TIME;
 use model::transaction::{Budget, Reply, RunOutput, ServerInfo, Transaction};
-use raft::{Index, Term};
+use raft::Index;
 use script::Scripts;
 use state::command::{Action, HOUSEKEEPING_REPLY};
-use state::keystore::{Keystore, Lookahead, View};
-use state::semantics::Semantics;
+use state::keystore::View;
 
 use super::job::Job;
-use super::job::prefetch::decode;
-use super::local::{LocalState, Node, Now};
+use super::local::{LocalState, Now};
 use pacing::Pacing;
 use task::Task;
-
-/// Transactions wait while the lookahead uses more memory than this.
-const MAX_LOOKAHEAD_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The counter for task numbers. It is global because a server may restart within its process and
 /// then receive the result of a task from its earlier run.
@@ -59,15 +53,9 @@ impl Default for Thresholds {
     }
 }
 
-/// The script interpreter, and the state against which a leader runs writes.
+/// The script interpreter, and the budgets and threads of transactions.
 #[derive(Default)]
 pub(super) struct Executor {
-    /// The effects of the entries that are proposed and not applied yet.
-    pub(super) lookahead: Lookahead,
-    /// The term of the entries in the lookahead.
-    term: Term,
-    /// The end of the log when the lookahead last turned out to be wrong.
-    mispredicted: Index,
     pub(super) scripts: Scripts,
     pub(super) pacing: Pacing,
     pub(super) thresholds: Thresholds,
@@ -78,19 +66,19 @@ pub(super) struct Executor {
 }
 
 impl Executor {
-    /// Runs a transaction at the time `now`, within one turn's budget. If `looks_ahead` is set, the
-    /// transaction sees the effects of proposed entries.
+    /// Runs a transaction at the time `now`, within one turn's budget. See [`View`] for
+    /// `is_next_entry`.
     pub(super) fn run(
         &mut self,
         local: &LocalState,
         transaction: &Transaction,
         now: Stamp,
-        looks_ahead: bool,
+        is_next_entry: bool,
     ) -> RunOutput {
-        let Executor { lookahead, scripts, pacing, thresholds, .. } = self;
+        let Executor { scripts, pacing, thresholds, .. } = self;
         let keystore = &local.keystore;
         let facts = &|| facts(local);
-        let view = View { keystore, lookahead: looks_ahead.then_some(lookahead), now, facts };
+        let view = View { keystore, is_next_entry, now, facts };
         let done = transaction.run(&view, scripts, thresholds.turn);
         let script_time = transaction.needs().interpreter.then(|| scripts.take_cpu_time());
         pacing.charge(done.work_bytes, script_time);
@@ -105,7 +93,7 @@ impl Executor {
         transaction: &Transaction,
         now: Stamp,
     ) -> RunOutput {
-        let view = View { facts: &|| facts(local), ..view_of(local, Some(&self.lookahead), now) };
+        let view = View { facts: &|| facts(local), ..write_view(local, now) };
         let done = transaction.run_after_oom(&view, &mut self.scripts, self.thresholds.turn);
         self.pacing.charge(done.work_bytes, Some(self.scripts.take_cpu_time()));
         done
@@ -120,72 +108,23 @@ impl Executor {
         stamp: Stamp,
         transaction: &Transaction,
     ) -> Option<Reply> {
-        if !self.look_ahead(local) {
+        if !local.require_state(now) {
             return None;
         }
-        let Executor { lookahead, scripts, .. } = self;
-        let guard = Some(lookahead.guard());
-        let view = view_of(local, Some(lookahead), stamp);
+        let guard = Some(local.keystore.position().skips);
         // Use the full budget instead of one turn's budget. A single hash field with a huge name
         // would exceed the smaller budget, and could then never be removed.
-        let done = transaction.run(&view, scripts, Budget::full(DEFAULT_SCRIPT_TIME));
+        let done = transaction.run(
+            &write_view(local, stamp),
+            &mut self.scripts,
+            Budget::full(DEFAULT_SCRIPT_TIME),
+        );
         local
             .propose_stamped(now, stamp, Action::Effects(done.effects(guard, HOUSEKEEPING_REPLY)))
             .then_some(done.reply)
     }
 
-    /// Advances the lookahead to the end of the log. Returns `false` if more entries must be
-    /// applied first.
-    pub(super) fn look_ahead(&mut self, local: &LocalState) -> bool {
-        let LocalState { node, keystore, committed, .. } = local;
-        let lookahead = &mut self.lookahead;
-        if std::mem::replace(&mut self.term, node.term()) != node.term() {
-            lookahead.clear();
-        }
-        lookahead.follow(keystore, MAX_LOOKAHEAD_BYTES);
-        while lookahead.through() < node.last_index() && lookahead.bytes() <= MAX_LOOKAHEAD_BYTES {
-            let index = lookahead.through() + 1;
-            let Some(entry) = node.entry(index).or_else(|| committed.get(index)) else { break };
-            let Ok(command) = decode(entry).transpose() else { break };
-            // Stop at a write in an older format. The lookahead only predicts each entry's effects,
-            // and a later entry's guard detects a wrong prediction. A guard cannot detect that a
-            // write in an older format was skipped, so such a write must be applied first.
-            if command.is_some_and(|command| !Semantics::of(command.version).guards_cover_skips) {
-                break;
-            }
-            // Stop at the end of a series (a large write that spans several entries), because it is
-            // too large to hold in memory twice. Also stop at a database swap, which changes the
-            // meaning of all keys.
-            let ends_series =
-                |action: &Action<'_>| matches!(action, Action::Part(it) if it.is_last);
-            if command.as_ref().is_some_and(|it| ends_series(&it.action) || it.swaps_databases()) {
-                break;
-            }
-            lookahead.push(keystore, command.as_ref());
-        }
-        lookahead.through() == node.last_index()
-    }
-
-    /// Discards the lookahead, because the entry at `index` was computed from a different state
-    /// than it was applied to.
-    pub(super) fn note_outdated(&mut self, index: Index, node: &Node) {
-        // Entries up to `mispredicted` were computed from a lookahead that has already been
-        // discarded. They are expected to be outdated, and do not show that the current lookahead
-        // is wrong.
-        if index > self.mispredicted {
-            self.mispredicted = node.last_index();
-            self.lookahead.clear();
-        }
-    }
-
-    /// Frees the lookahead once all its entries are applied.
-    pub(super) fn tick(&mut self, keystore: &Keystore) {
-        if self.lookahead.through() <= keystore.applied() {
-            self.lookahead.clear();
-        }
-    }
-
-    /// Creates the task that runs the transaction at `position` against the applied state.
+    /// Creates the task that runs the transaction at `position` against the current state.
     pub(super) fn task(
         &self,
         local: &LocalState,
@@ -205,7 +144,7 @@ impl Executor {
             transaction: transaction.clone(),
             protocol: job.batch.protocol,
             keystore: local.keystore.fork(),
-            lookahead: None,
+            guard: None,
             stamp,
             id: job.request_id_at(position),
             facts: facts(local),
@@ -222,14 +161,10 @@ impl Executor {
     }
 }
 
-/// Returns a view of the state at the time `now`, for work that needs no facts about the server
-/// itself.
-pub(super) fn view_of<'a>(
-    local: &'a LocalState,
-    lookahead: Option<&'a Lookahead>,
-    now: Stamp,
-) -> View<'a> {
-    View { keystore: &local.keystore, lookahead, now, facts: &ServerInfo::default }
+/// Returns the view of a write whose entry would come next and have this `stamp`, for work that
+/// needs no facts about the server itself.
+pub(super) fn write_view(local: &LocalState, stamp: Stamp) -> View<'_> {
+    View { keystore: &local.keystore, is_next_entry: true, now: stamp, facts: &ServerInfo::default }
 }
 
 /// Returns the time limit for scripts.
@@ -308,13 +243,14 @@ fn upkeep(LocalState { keystore, telemetry, process, .. }: &LocalState) -> Maint
         ticks_per_second: 1000 / REPORT_INTERVAL.as_millis() as u64,
         interpreter_bytes: script::interpreter_bytes(),
         client_buffer_bytes: process.counters.buffer_bytes(),
+        undo_bytes: keystore.undo_bytes(),
         dead_items: keystore.unswept_items(),
         reclaimed_items: telemetry.counts.of(Counted::Reclaimed),
         defragmenting_ms: telemetry.defragmenting.current_ms,
         wants_purge: telemetry.wants_purge.clone(),
         over_limit_ms: telemetry.over_limit.current_ms.unwrap_or(0),
         loaded_items: telemetry.loaded_items,
-        changes: telemetry.changes,
+        changes: keystore.applied_totals().changes,
         checkpoints: written.checkpoints,
         checkpoint_bytes: written.checkpoint_bytes,
         checkpoint_duration_ms: written.checkpoint_took_ms,

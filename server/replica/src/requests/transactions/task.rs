@@ -13,7 +13,7 @@ use model::transaction::{
 use protocol::{Protocol, Replies};
 use script::Scripts;
 use state::command::{Action, Command, Part, Payload, Piece, RequestId};
-use state::keystore::{Keystore, Lookahead, View};
+use state::keystore::{Keystore, View};
 
 use crate::requests::job::early_reads::MAX_LOGGED_BYTES;
 
@@ -27,8 +27,8 @@ pub struct Task {
     pub(crate) transaction: Transaction,
     pub(super) protocol: Protocol,
     pub(super) keystore: Keystore,
-    /// `None` if the transaction only reads.
-    pub(crate) lookahead: Option<Lookahead>,
+    /// The guard for the transaction's entries, or `None` if it only reads.
+    pub(crate) guard: Option<u64>,
     pub(crate) stamp: Stamp,
     pub(crate) id: Option<RequestId>,
     /// Whether an earlier attempt may have executed the transaction.
@@ -72,8 +72,8 @@ impl Task {
     /// [`Driver::handle_task_result`](crate::requests::Driver::handle_task_result).
     pub fn run(mut self) -> Box<TaskResult> {
         let facts = &|| self.facts.clone();
-        let lookahead = self.lookahead.as_ref();
-        let view = View { keystore: &self.keystore, lookahead, now: self.stamp, facts };
+        let is_next_entry = self.guard.is_some();
+        let view = View { keystore: &self.keystore, is_next_entry, now: self.stamp, facts };
         let run =
             if self.was_out_of_memory { Transaction::run_after_oom } else { Transaction::run };
         self.budget.encoded_tree_bytes = self.part_bytes;
@@ -89,21 +89,18 @@ impl Task {
         };
         ran.needs_no_entry = done.needs_no_entry();
 
-        // A write has a lookahead, and needs log entries. If it changed nothing and its reply is
+        // A write needs log entries. If it changed nothing and its reply is
         // too large to log, a single entry without the reply is enough.
-        if let Some(lookahead) = lookahead
-            && !self.may_have_executed
-            && is_large_read(&done)
-        {
-            let effects = done.effects(Some(lookahead.guard()), Reply::ENCODED_OK);
+        if is_next_entry && !self.may_have_executed && is_large_read(&done) {
+            let effects = done.effects(self.guard, Reply::ENCODED_OK);
             ran.entries =
                 [payload(&Command::new(self.stamp, None, Action::Effects(effects)))].into();
             ran.is_reply_unlogged = true;
-        } else if let Some(lookahead) = lookahead {
+        } else if is_next_entry {
             let mut reply = Vec::new();
             done.reply.encode(&mut reply);
             let deferred = std::mem::take(&mut done.deferred);
-            let effects = done.effects(Some(lookahead.guard()), &reply);
+            let effects = done.effects(self.guard, &reply);
             ran.growth = view.growth_by(&effects);
             ran.stored = stored_by(&effects);
             ran.entries = self.entries(&view, effects, deferred);

@@ -2,6 +2,9 @@
 //! before it proposes. Once an entry is in the log, all servers apply it regardless of their
 //! limits. In this module, a *store* is a write that stores a value.
 //!
+//! The limits are checked against the state at the end of the log, so the writes of earlier batches
+//! count whether or not they are committed.
+//!
 //! If a store requires evictions, the leader proposes them in a separate entry after the store's
 //! entry. An item that the store depends on, such as the target of an `append`, is therefore not
 //! evicted before the store runs.
@@ -19,7 +22,7 @@
 //! the sweep itself. If that frees too little, the store does not wait for the rest of the sweep,
 //! and may exceed the limit slightly instead. See [`OVERSHOOT_DIVISOR`].
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use model::item::Stamp;
@@ -31,9 +34,7 @@ use state::keystore::sessions::{Sessions, WriteStatus};
 use state::keystore::{Keystore, KeystoreLimits, Victims, WorkShare, item_bytes};
 
 use super::expiry::MAX_SWEEP_SLOTS;
-use super::proposals::{Admitted, Cost};
 use crate::requests::job::Job;
-use crate::requests::job::prefetch::decode;
 use crate::requests::local::{LocalState, Node, Now};
 
 /// The state that a leader keeps to enforce its limits.
@@ -45,29 +46,21 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    /// Refuses the writes of a batch that exceed a limit. `in_flight` is the cost of the writes
-    /// that are proposed but not yet applied, which count as applied.
-    pub(crate) fn admit(
-        &mut self,
-        now: Now,
-        local: &mut LocalState,
-        in_flight: Cost,
-        job: &mut Job,
-    ) -> Admitted {
+    /// Refuses the memcached writes of a batch that exceed a limit. Returns the position from which
+    /// the writes must wait until the others are applied.
+    pub(crate) fn admit(&mut self, now: Now, local: &mut LocalState, job: &mut Job) -> usize {
         let LocalState { node, keystore, telemetry, .. } = local;
-        let mut cost = Cost::default();
         if job.writes().any(|(_, write)| opened_by(write).is_some()) {
             let idle_through = self.activity.idle_through(now, node, keystore);
             let is_spared = |last: u64| idle_through.is_none_or(|idle| last > idle);
             let clock_ms =
                 keystore.session_clock_ms(Stamp { clock_ms: now.wall_ms, ..keystore.stamp() });
-            cost.opened_sessions =
-                refuse_sessions(clock_ms, keystore.sessions(), is_spared, in_flight, job);
+            refuse_sessions(clock_ms, keystore.sessions(), is_spared, job);
         }
-        let mut admitted = Admitted::all(cost);
+        let mut end = usize::MAX;
         // A write that may have been executed before can no longer be refused.
         if keystore.limits().memory_bytes.is_some() && !job.attempt.may_have_executed() {
-            let refused = self.check_memory_limit(keystore, in_flight.growth, job, &mut admitted);
+            let refused = self.check_memory_limit(keystore, job, &mut end);
             if !refused.is_empty() {
                 telemetry.count_out_of_memory(now, refused.len() as u64, keystore);
             }
@@ -77,32 +70,26 @@ impl Admission {
                 job.split_before_write_from(first);
             }
         }
-        admitted
+        end
     }
 
     /// Returns whether there is space for a transaction that grows the keystore by `growth` bytes,
-    /// in addition to the `in_flight` bytes of unapplied writes. Both values are negative if they
-    /// free memory.
-    pub(crate) fn admit_effects(
-        &mut self,
-        keystore: &mut Keystore,
-        growth: i64,
-        in_flight: i64,
-    ) -> bool {
+    /// which is negative if it frees memory.
+    pub(crate) fn admit_effects(&mut self, keystore: &mut Keystore, growth: i64) -> bool {
         let need = MemoryNeed { key: b"", item_bytes: growth.unsigned_abs(), growth };
-        growth <= 0 || self.make_space(keystore, need, in_flight)
+        growth <= 0 || self.make_space(keystore, need, 0)
     }
 
-    /// Returns the positions of the stores for which there is no memory, and adds the others to
-    /// `admitted`.
+    /// Returns the positions of the stores for which there is no memory. Sets `end` to the position
+    /// of a store that must wait for the earlier writes.
     fn check_memory_limit(
         &mut self,
         keystore: &mut Keystore,
-        in_flight: u64,
         job: &Job,
-        admitted: &mut Admitted,
+        end: &mut usize,
     ) -> Vec<usize> {
         let mut refused = Vec::new();
+        let mut earlier = 0;
         let mut may_free = false;
         let mut previous = None;
         let mut prefetcher = Prefetcher::new(job.writes().filter_map(|(_, write)| write.key()));
@@ -126,12 +113,11 @@ impl Admission {
             let Some(item_bytes) = new else { continue };
             let growth = item_bytes.saturating_sub(old.unwrap_or(0));
             let need = MemoryNeed { key, item_bytes, growth: growth.cast_signed() };
-            let in_flight = (in_flight + admitted.cost.growth).cast_signed();
-            if growth == 0 || self.make_space(keystore, need, in_flight) {
-                admitted.cost.growth += growth;
+            if growth == 0 || self.make_space(keystore, need, earlier) {
+                earlier += growth.cast_signed();
             } else if may_free {
                 // An earlier write of the batch may free space, so postpone the rest of the batch.
-                admitted.end = position;
+                *end = position;
                 break;
             } else {
                 refused.push(position);
@@ -140,26 +126,21 @@ impl Admission {
         refused
     }
 
-    /// Returns whether there is space for a write in addition to the `in_flight` bytes of unapplied
-    /// writes, possibly on credit. Deleted items are swept first, while the turn's budget lasts.
-    fn make_space(
-        &mut self,
-        keystore: &mut Keystore,
-        need: MemoryNeed<'_>,
-        in_flight: i64,
-    ) -> bool {
+    /// Returns whether there is space for a write in addition to the `earlier` bytes that its batch
+    /// adds before it, possibly on credit. Deleted items are swept first, while the turn's budget lasts.
+    fn make_space(&mut self, keystore: &mut Keystore, need: MemoryNeed<'_>, earlier: i64) -> bool {
         let KeystoreLimits { memory_bytes: Some(limit), policy } = keystore.limits() else {
             return true;
         };
         loop {
-            match keystore.excess_after(need.growth + in_flight) {
+            match keystore.excess_after(need.growth + earlier) {
                 0 => return true,
                 _ if !keystore.is_settled() && keystore.slots_left(WorkShare::Background) > 0 => {
                     keystore.sweep(MAX_SWEEP_SLOTS);
                 }
                 // Evict nothing for an item that is larger than the entire memory limit.
                 _ if policy.evicts() && need.item_bytes <= limit => {
-                    return self.evictions.make_space(keystore, need.key, need.growth, in_flight);
+                    return self.evictions.make_space(keystore, need.key, need.growth, earlier);
                 }
                 missing => return !keystore.is_settled() && missing <= limit / OVERSHOOT_DIVISOR,
             }
@@ -184,15 +165,13 @@ pub(super) fn memory_before_and_after(
 }
 
 /// Refuses to open sessions when all slots are held by recently used sessions. A flood of new
-/// clients could otherwise evict the sessions of pending writes. Returns how many sessions the
-/// batch opens.
+/// clients could otherwise evict the sessions of pending writes.
 fn refuse_sessions(
     clock_ms: u64,
     sessions: &Sessions,
     is_spared: impl Fn(u64) -> bool,
-    in_flight: Cost,
     job: &mut Job,
-) -> usize {
+) {
     // A server or load balancer that forwards requests uses one session for the writes of many
     // clients, so its session is never refused.
     let is_forwarder = job.forwarded.is_some() && !job.attempt.has_ids();
@@ -208,7 +187,7 @@ fn refuse_sessions(
     for (position, write) in job.writes() {
         match opened_by(write) {
             Some(session) if !sessions.is_open(session, clock_ms) => {
-                if is_exempt || has_capacity_for(in_flight.opened_sessions + opens + 1) {
+                if is_exempt || has_capacity_for(opens + 1) {
                     opens += 1;
                 } else {
                     refused.push(position);
@@ -218,7 +197,6 @@ fn refuse_sessions(
         }
     }
     job.refuse(refused, Refusal::TooManySessions);
-    opens
 }
 
 /// While the keystore is not [settled](Keystore::is_settled), stores may exceed the memory limit by
@@ -271,17 +249,17 @@ pub(crate) struct Evictions {
 }
 
 impl Evictions {
-    /// Returns whether a write to `key` may add `growth` bytes, in addition to the `in_flight`
-    /// bytes of unapplied writes.
+    /// Returns whether a write to `key` may add `growth` bytes, in addition to the `earlier`
+    /// bytes that its batch adds before it.
     fn make_space(
         &mut self,
         keystore: &mut Keystore,
         key: &[u8],
         growth: i64,
-        in_flight: i64,
+        earlier: i64,
     ) -> bool {
         loop {
-            let missing = keystore.excess_after(growth + in_flight);
+            let missing = keystore.excess_after(growth + earlier);
             if missing == 0 {
                 self.balance = 0;
                 return true;
@@ -297,7 +275,7 @@ impl Evictions {
             let needed = missing.min(growth.unsigned_abs());
             if !self.choose(keystore, needed, key) && !keystore.may_find_victims() {
                 // Nothing more can be evicted now. Admit the write if it fits without counting the
-                // writes in flight, because their items can be evicted as soon as they are applied.
+                // earlier writes, because their items can be evicted as soon as they are applied.
                 return keystore.excess_after(growth) == 0;
             }
         }
@@ -337,16 +315,16 @@ impl Evictions {
 
     /// Continues evicting, and proposes the victims that were chosen since the last call.
     #[inline]
-    pub(crate) fn evict(&mut self, now: Now, local: &mut LocalState, in_flight: Cost) {
+    pub(crate) fn evict(&mut self, now: Now, local: &mut LocalState) {
         let keystore = &local.keystore;
         let has_begun =
             !self.victims.is_empty() || self.balance != 0 || self.next_deadline.is_some();
         if has_begun || keystore.excess_after(0) > 0 || keystore.has_too_many_scripts() {
-            self.evict_more(now, local, in_flight);
+            self.evict_more(now, local);
         }
     }
 
-    fn evict_more(&mut self, now: Now, local: &mut LocalState, in_flight: Cost) {
+    fn evict_more(&mut self, now: Now, local: &mut LocalState) {
         if local.blocks_writes() {
             self.next_deadline = None;
             return;
@@ -355,12 +333,14 @@ impl Evictions {
         if may_evict && local.keystore.has_too_many_scripts() {
             self.victims.push(local.keystore.choose_scripts_to_evict());
         }
+        let is_caught_up = local.is_caught_up();
         let keystore = &mut local.keystore;
 
-        // Choose more victims while the keystore, plus the writes admitted on credit, exceeds the
-        // limit.
-        let owed = (-self.balance).clamp(0, in_flight.growth.cast_signed());
-        if may_evict && keystore.excess_after(owed) > 0 && keystore.may_find_victims() {
+        // Choose more victims while the keystore exceeds the limit. If it lacks some entries, it may
+        // lack evictions too, so wait for the next commit.
+        if may_evict && !is_caught_up {
+            self.next_deadline = None;
+        } else if may_evict && keystore.excess_after(0) > 0 && keystore.may_find_victims() {
             if self.choose_if_due(now, keystore) && self.is_behind() {
                 local.note_progress(now);
                 self.next_deadline = Some(now.mono_us);
@@ -386,29 +366,11 @@ impl Evictions {
 
 /// Refuses the stores of a resent batch that precede an already logged write but were not logged
 /// themselves. Returns whether there are any.
-///
-/// Returns `None` if that cannot be determined yet, because an unapplied entry is no longer in the
-/// log cache.
 #[cold]
-pub(crate) fn refuse_overtaken(local: &LocalState, stamp: Stamp, job: &mut Job) -> Option<bool> {
-    let LocalState { node, keystore, committed, .. } = local;
-    if job.entries().nth(1).is_none() {
-        return Some(false);
-    }
-    let session = job.attempt.ids().session;
-
-    // Collect the sequence numbers of the session's writes that are logged but not applied yet.
-    let mut unapplied = BTreeSet::new();
-    for index in keystore.applied() + 1..=node.last_index() {
-        let entry = node.entry(index).or_else(|| committed.get(index))?;
-        let id = decode(entry).and_then(|command| command.ok()?.id);
-        unapplied.extend(id.filter(|id| id.session == session).map(|id| id.sequence));
-    }
+pub(crate) fn refuse_overtaken(keystore: &Keystore, stamp: Stamp, job: &mut Job) -> bool {
     let is_new = |position: usize| {
-        job.request_id_at(position).is_some_and(|id| {
-            !unapplied.contains(&id.sequence)
-                && matches!(keystore.look_up_write(id, stamp), WriteStatus::New)
-        })
+        job.request_id_at(position)
+            .is_some_and(|id| keystore.look_up_write(id, stamp) == WriteStatus::New)
     };
     let last_logged = job.entries().map(|(at, _)| at).filter(|at| !is_new(*at)).last();
     let stores = job.writes().filter(|(_, write)| write.value_bytes(None).is_some());
@@ -416,7 +378,7 @@ pub(crate) fn refuse_overtaken(local: &LocalState, stamp: Stamp, job: &mut Job) 
     let overtaken: Vec<usize> = earlier.filter(|at| is_new(*at)).collect();
     let has_any = !overtaken.is_empty();
     job.refuse(overtaken, Refusal::OutOfMemory);
-    Some(has_any)
+    has_any
 }
 
 // Determines which sessions were used recently. The leader records which entry it had applied at
@@ -449,7 +411,7 @@ impl SessionActivity {
         }
     }
 
-    /// Records that a command was just applied.
+    /// Records that entries were just applied.
     pub(crate) fn note_applied(&mut self, now: Now, node: &Node, keystore: &Keystore) {
         if node.is_leader() {
             self.note_leading(now, node, keystore);
@@ -524,7 +486,7 @@ mod tests {
         keystore.limit_work(4);
         let has_room = |keystore: &mut Keystore, bytes: usize| {
             let growth = item_bytes(3 + bytes, false).cast_signed();
-            Admission::default().admit_effects(keystore, growth, 0)
+            Admission::default().admit_effects(keystore, growth)
         };
         assert!(!has_room(&mut keystore, 1));
         let prefix = b"nothing".as_slice();

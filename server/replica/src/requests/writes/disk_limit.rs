@@ -11,29 +11,23 @@ use crate::requests::local::LocalState;
 /// The reply to a refused transaction. Its text matches [`Refusal::DiskFull`].
 pub(super) const DISK_FULL: Reply = Reply::static_error("MISCONF disk full, not executed");
 
-/// Returns whether the items may grow by `growth` bytes, in addition to the `in_flight` bytes that
-/// unapplied writes will add.
+/// Returns whether the items may grow by `growth` bytes.
 #[inline]
-pub(super) fn allows(local: &LocalState, growth: i64, in_flight: i64) -> bool {
-    let after = || local.keystore.memory_bytes().saturating_add_signed(growth + in_flight);
+pub(super) fn allows(local: &LocalState, growth: i64) -> bool {
+    let after = || local.keystore.memory_bytes().saturating_add_signed(growth);
     growth <= 0 || local.obstacles.disk_limit.is_none_or(|limit| after() <= limit)
 }
 
-/// Returns how much a batch's memcached writes grow the items. If that exceeds the limit, refuses
-/// all of them, so that the sender can retry them in order.
+/// Refuses all of a batch's memcached writes if they exceed the limit together, so that the sender
+/// can retry them in order.
 #[cold]
-pub(super) fn admit(local: &LocalState, in_flight: u64, job: &mut Job) -> u64 {
+pub(super) fn admit(local: &LocalState, job: &mut Job) {
     let growths = job.writes().filter_map(|(_, write)| {
         let (old, new) = memory_before_and_after(&local.keystore, write.key()?, write);
         Some(new?.saturating_sub(old.unwrap_or(0)))
     });
-    let growth: u64 = growths.sum();
     // A write that may have been executed before can no longer be refused.
-    if job.attempt.may_have_executed()
-        || allows(local, growth.cast_signed(), in_flight.cast_signed())
-    {
-        return growth;
+    if !allows(local, growths.sum::<u64>().cast_signed()) && !job.attempt.may_have_executed() {
+        job.refuse_writes(Refusal::DiskFull);
     }
-    job.refuse_writes(Refusal::DiskFull);
-    0
 }

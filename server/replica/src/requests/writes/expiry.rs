@@ -104,6 +104,9 @@ impl Expiry {
             && local.node.is_leader()
             && local.obstacles.refusal_for_writes().is_none()
             && local.newest_stamp().clock_ms < due_ms
+            // Writes that wait for a barrier will advance the clock themselves. An entry from here
+            // could expire so many items that it becomes the next barrier.
+            && (local.is_caught_up() || !local.is_state_wanted(now))
             && let Some(stamp) = local.stamp(now)
         {
             let left_us = due_ms.saturating_sub(stamp.clock_ms).saturating_mul(1000);

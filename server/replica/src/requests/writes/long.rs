@@ -27,8 +27,8 @@ use state::command::{Action, Command, Payload, RequestId};
 use state::keystore::Keystore;
 
 use super::disk_limit::{self, DISK_FULL};
-use super::proposals::{Cost, Proposals, Span};
-use super::unlogged::{ObservedState, Results, Unlogged, may_skip_log};
+use super::proposals::{Proposals, Span};
+use super::unlogged::{Unlogged, may_skip_log};
 use crate::requests::job::{Job, Jobs, Step, take_matching};
 use crate::requests::local::state::WriteLock;
 use crate::requests::local::{LocalState, Node, Now};
@@ -59,6 +59,8 @@ struct Write {
     id: Option<RequestId>,
     /// Identifies the state that the transaction runs against.
     guard: u64,
+    /// Whether the transaction needs no entry if it changes nothing.
+    may_skip_log: bool,
     stage: Stage,
     script: Option<KillSwitch>,
 }
@@ -71,7 +73,7 @@ enum Stage {
     Refused,
     /// The remaining `entries` are being proposed. `was_refused` is set if Raft refused the last
     /// attempt.
-    Proposing { entries: VecDeque<Payload>, growth: u64, was_refused: bool },
+    Proposing { entries: VecDeque<Payload>, was_refused: bool },
 }
 
 impl Write {
@@ -87,7 +89,7 @@ impl Write {
         let effects = Effects { guard: Some(self.guard), reply: &reply, ..Effects::default() };
         let entries =
             [payload(&Command::new(self.stamp, self.id, Action::Effects(effects)))].into();
-        self.stage = Stage::Proposing { entries, growth: 0, was_refused: false };
+        self.stage = Stage::Proposing { entries, was_refused: false };
     }
 }
 
@@ -152,7 +154,7 @@ impl LongWrites {
         taken
     }
 
-    /// Starts a batch's long transaction on a thread. The lookahead must reach to the end of the
+    /// Starts a batch's long transaction on a thread. The keystore must reflect the entire
     /// log.
     pub(crate) fn begin(
         &mut self,
@@ -164,19 +166,21 @@ impl LongWrites {
     ) {
         let Task { number, stamp, id, position, .. } = task;
         let limits = Limits::full(script_time(local));
-        let lookahead = std::mem::take(&mut executor.lookahead);
+        let guard = local.keystore.position().skips;
+        // Requests before the transaction are answered only when its entry is executed.
+        let may_skip_log = position == job.cursor && may_skip_log(local, &job, stamp);
         let has_script = task.transaction.needs().interpreter;
         let time_limit = limits.time * STALLED_FACTOR + GRACE;
         let stalled_at = if has_script { now.mono() + time_limit } else { Duration::MAX };
         let stage = Stage::Running { number, stalled_at };
         let term = local.node.term();
         let mut write =
-            Write { job, position, term, stamp, id, guard: lookahead.guard(), stage, script: None };
+            Write { job, position, term, stamp, id, guard, may_skip_log, stage, script: None };
         if has_script && executor.running >= MAX_RUNNING_TASKS {
             write.abort(&NO_THREAD);
         } else {
             let kept = self.scripts.take().filter(|scripts| scripts.limits() == limits);
-            task.lookahead = Some(lookahead);
+            task.guard = Some(guard);
             task.scripts = kept.unwrap_or_else(|| Scripts::new(limits));
             write.script = has_script.then(|| task.scripts.kill_switch());
             if self.counts_steps {
@@ -188,13 +192,12 @@ impl LongWrites {
     }
 
     /// Handles the result of a task. `admit` frees memory for the keystore's growth and returns
-    /// whether it fits. `in_flight` is the number of bytes that earlier, unapplied writes will add.
+    /// whether it fits.
     pub(crate) fn handle_task_result(
         &mut self,
         now: Now,
         local: &mut LocalState,
         ran: TaskResult,
-        in_flight: i64,
         unlogged: &mut Unlogged,
         admit: impl FnOnce(&mut Keystore, i64) -> bool,
     ) {
@@ -211,14 +214,16 @@ impl LongWrites {
             write.abort(&NO_THREAD);
         } else if let Some(error) = write.script.as_ref().and_then(KillSwitch::error).cloned() {
             write.abort(&error);
-        } else if ran.needs_no_entry && may_skip_log(local, &write.job, write.stamp) {
+        } else if ran.needs_no_entry && write.may_skip_log {
             // The transaction changed nothing, so it needs no entry. Its reply waits until the
             // state that it saw is confirmed.
             self.unlock(local);
-            write.job.encoded_reply = Some(Box::new(ran.reply));
-            let seen = ObservedState::at_end(&local.node, write.stamp, Some(write.guard));
-            return unlogged.wait(now, &mut local.node, write.job, Results::Long, seen);
-        } else if ran.needs_space && !disk_limit::allows(local, ran.growth, in_flight) {
+            let mut job = write.job;
+            let mark = job.mark();
+            local.telemetry.counts.add(Counted::CmdSet, job.is_at_write().into());
+            job.answer_encoded(ran.reply);
+            return unlogged.wait(now, &mut local.node, job, mark);
+        } else if ran.needs_space && !disk_limit::allows(local, ran.growth) {
             write.abort(&DISK_FULL);
         } else if admit(&mut local.keystore, ran.growth) || !ran.needs_space {
             // The write is admitted. Keep the reply that the task has encoded if the effects are
@@ -228,8 +233,7 @@ impl LongWrites {
                 write.job.encoded_reply = Some(Box::new(ran.reply));
                 local.telemetry.counts.add(Counted::TotalItems, ran.stored as u64);
             }
-            let growth = ran.growth.max(0).unsigned_abs();
-            write.stage = Stage::Proposing { entries: ran.entries, growth, was_refused: false };
+            write.stage = Stage::Proposing { entries: ran.entries, was_refused: false };
         } else {
             local.telemetry.count_out_of_memory(now, 1, &local.keystore);
             match write.script {
@@ -266,7 +270,7 @@ impl LongWrites {
                 write.job.refused_script = Some(write.position);
                 return Step::Route(write.job);
             }
-            Stage::Proposing { entries, growth, was_refused } => {
+            Stage::Proposing { entries, was_refused } => {
                 while is_window_open(&local.node)
                     && let Some(entry) = entries.front()
                 {
@@ -276,9 +280,8 @@ impl LongWrites {
                     entries.pop_front();
                     local.note_progress(now);
                     if entries.is_empty() {
-                        let cost = Cost { growth: *growth, ..Cost::default() };
                         let span = Span { first: index, last: index, term };
-                        proposals.wait(now, span, write.job, cost);
+                        proposals.wait(now, span, index - 1, write.job);
                         return Step::Done;
                     }
                 }

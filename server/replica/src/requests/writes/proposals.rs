@@ -1,4 +1,8 @@
-//! Batches whose writes are in this server's log and waiting to be applied.
+//! Batches whose writes are in this server's log and waiting to be committed.
+//!
+//! A batch is answered as its entries are executed, which on a leader is usually before they are
+//! committed. The replies stay in the batch until then. They are withdrawn if the batch has to leave
+//! earlier, or if the leader is deposed.
 //!
 //! An entry is known not to have been executed only once another entry is *committed* at its index,
 //! or an entry of a later term is committed before it. Truncation of this server's log proves
@@ -13,7 +17,7 @@ use model::item::Stamp;
 use raft::{Entry, Index, Term};
 use state::command::{Command, MAX_STAMP_BYTES, Payload};
 
-use crate::requests::job::{Job, Jobs};
+use crate::requests::job::{Job, JobMark, Jobs};
 use crate::requests::local::{Node, Now};
 
 /// Entries are encoded into buffers of this size, and their payloads share them.
@@ -23,29 +27,6 @@ const ENCODE_CHUNK_BYTES: usize = 64 * 1024;
 /// covers them.
 const MAX_RECENT_SYNCS: usize = 16;
 
-/// An upper bound on the memory and sessions that a batch's writes consume.
-#[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Cost {
-    /// Growth of the keystore in bytes.
-    pub(crate) growth: u64,
-    /// The number of sessions opened.
-    pub(crate) opened_sessions: usize,
-}
-
-/// The writes of a batch that are proposed now.
-pub(crate) struct Admitted {
-    pub(crate) cost: Cost,
-    /// The writes from this position on wait until the others are applied.
-    pub(crate) end: usize,
-}
-
-impl Admitted {
-    /// Admits all writes of a batch, at this cost.
-    pub(crate) fn all(cost: Cost) -> Self {
-        Admitted { cost, end: usize::MAX }
-    }
-}
-
 /// The waiting batches, in ascending index order. A batch's entries are consecutive, because they
 /// are proposed together.
 #[derive(Default)]
@@ -53,8 +34,10 @@ pub(crate) struct Proposals {
     waiting: VecDeque<Proposed>,
     /// A lower bound on the terms of the waiting batches.
     min_term: Term,
-    /// The sum of the costs of all waiting batches.
-    cost: Cost,
+    /// The progress of a batch before each uncommitted entry that has answered it, in index order.
+    marks: VecDeque<(Index, JobMark)>,
+    /// The batches whose entries are all committed and answered.
+    finished: Jobs,
     /// The index and time of the most recent syncs of the log-file.
     synced: VecDeque<(Index, Duration)>,
     /// The buffer for encoding. Payloads are slices of it.
@@ -71,26 +54,27 @@ pub(crate) struct Span {
 
 struct Proposed {
     span: Span,
-    cost: Cost,
+    /// The batch has the replies of its entries up to this index.
+    answered: Index,
     /// The batch, or `None` once it was answered in some other way.
     job: Option<Box<Job>>,
 }
 
 impl Proposals {
-    /// Proposes the batch's admitted writes. Returns the batch if the core accepts none of them. If
-    /// it accepts only some, the rest are proposed after the last of those is applied.
+    /// Proposes the batch's writes before the position `end`. Returns the batch if the core accepts
+    /// none of them. The writes that are not proposed now follow once the others are applied.
     pub(crate) fn propose(
         &mut self,
         now: Now,
         node: &mut Node,
         stamp: Stamp,
         job: Box<Job>,
-        admitted: &Admitted,
+        end: usize,
     ) -> Option<Box<Job>> {
         let mut span = None;
         let mut reads = Vec::new();
         let mut next = job.after_last_write();
-        for (position, operation) in job.writes().take_while(|(at, _)| *at < admitted.end) {
+        for (position, operation) in job.writes().take_while(|(at, _)| *at < end) {
             let mut command =
                 Command::write(stamp, job.request_id_at(position), operation.borrowed());
 
@@ -113,21 +97,20 @@ impl Proposals {
             span.get_or_insert(Span { first: index, last: index, term }).last = index;
         }
         let Some(span) = span else { return Some(job) };
-        self.wait(now, span, job, admitted.cost);
+        self.wait(now, span, span.first - 1, job);
         None
     }
 
-    /// Keeps a batch until the entries that were just proposed for it are applied.
+    /// Keeps a batch until the entries that were just proposed for it are applied. It already has
+    /// the replies of those up to the index `answered`.
     #[inline(always)]
-    pub(crate) fn wait(&mut self, now: Now, span: Span, mut job: Box<Job>, cost: Cost) {
+    pub(crate) fn wait(&mut self, now: Now, span: Span, answered: Index, mut job: Box<Job>) {
         job.waits.begin(Wait::Majority, now.mono());
         // The new batch does not always go last. Batches from an earlier term may have higher
         // indexes, because their entries were truncated here but can still be committed.
         let before = self.waiting.iter().rposition(|waiting| waiting.span.first < span.first);
         let at = before.map_or(0, |before| before + 1);
-        self.waiting.insert(at, Proposed { span, cost, job: Some(job) });
-        self.cost.growth += cost.growth;
-        self.cost.opened_sessions += cost.opened_sessions;
+        self.waiting.insert(at, Proposed { span, answered, job: Some(job) });
     }
 
     /// Builds an entry's payload. `encode` must append a stamp and an operation of
@@ -161,8 +144,8 @@ impl Proposals {
         while self.min_term < entry.term {
             match self.waiting.iter().position(|it| it.span.term < entry.term) {
                 Some(at) => {
-                    if let Some(job) = self.remove(at)?.job {
-                        return Some(job);
+                    if let Some(job) = self.waiting.remove(at)?.job {
+                        return Some(resumable(job));
                     }
                 }
                 None => self.min_term = entry.term,
@@ -176,82 +159,104 @@ impl Proposals {
             if entry.index < front.span.first || is_its_own {
                 return None;
             }
-            if let Some(job) = self.pop_front()?.job {
-                return Some(job);
+            if let Some(job) = self.waiting.pop_front()?.job {
+                return Some(resumable(job));
             }
         }
     }
 
-    /// Takes the batch that waits for this committed entry. All [lost](Proposals::take_lost)
-    /// batches must be removed first.
-    pub(crate) fn take(&mut self, entry: &Entry<Payload>) -> Option<Box<Job>> {
-        let front = self.waiting.front_mut().filter(|front| entry.index >= front.span.first)?;
-        let job = front.job.take();
-        if job.is_none() && entry.index == front.span.last {
-            self.pop_front();
-        }
-        job
+    /// Returns the place in `waiting` of the batch that `entry` belongs to. All
+    /// [lost](Proposals::take_lost) batches must be removed first.
+    #[inline]
+    fn place_of(&self, entry: &Entry<Payload>) -> Option<usize> {
+        let has_entry = |at: &usize| {
+            self.waiting.get(*at).is_some_and(|Proposed { span, .. }| {
+                span.term == entry.term && (span.first..=span.last).contains(&entry.index)
+            })
+        };
+        let later = || self.waiting.partition_point(|it| it.span.last < entry.index);
+        Some(0).filter(has_entry).or_else(|| Some(later()).filter(has_entry))
     }
 
-    /// Records that the entry at `index` was applied and answered for `job`, which was
-    /// [taken](Proposals::take) for it. Returns the batch if this was its last entry.
-    pub(crate) fn applied(&mut self, index: Index, mut job: Box<Job>) -> Option<Box<Job>> {
-        match self.waiting.front_mut() {
-            Some(front) if index < front.span.last => {
-                front.job = Some(job);
-                None
+    /// Returns the batch that `entry` belongs to, if it is still waiting.
+    pub(crate) fn job_of(&self, entry: &Entry<Payload>) -> Option<&Job> {
+        self.waiting[self.place_of(entry)?].job.as_deref()
+    }
+
+    /// Lends out the batch that `entry` has yet to answer, together with its place for
+    /// [`Proposals::give_back`]. After a rewind, an entry is executed again but answers nothing.
+    #[inline]
+    pub(crate) fn lend(&mut self, entry: &Entry<Payload>) -> Option<(usize, Box<Job>)> {
+        let place = self.place_of(entry)?;
+        let proposed = Some(&mut self.waiting[place]).filter(|it| it.answered < entry.index)?;
+        Some((place, proposed.job.take()?))
+    }
+
+    /// Takes back a [lent](Proposals::lend) batch, which has the replies up to the entry `answered`.
+    #[inline]
+    pub(crate) fn give_back(&mut self, place: usize, answered: Index, job: Box<Job>) {
+        let proposed = &mut self.waiting[place];
+        (proposed.answered, proposed.job) = (answered, Some(job));
+    }
+
+    /// Records the progress of `job` before the uncommitted entry at `index` answers it.
+    #[inline]
+    pub(crate) fn mark(&mut self, index: Index, job: &Job) {
+        self.marks.push_back((index, job.mark()));
+    }
+
+    /// Records that the entries up to `index` are both executed and committed.
+    #[inline]
+    pub(crate) fn applied(&mut self, index: Index) {
+        while self.marks.pop_front_if(|(marked, _)| *marked <= index).is_some() {}
+        while let Some(done) = self.waiting.pop_front_if(|front| front.span.last <= index) {
+            let Some(mut job) = done.job else { continue };
+            assert_eq!(done.answered, done.span.last, "an executed entry has answered its batch");
+
+            // For the latency statistics, find the first sync that covered the last entry.
+            let covering = self.synced.iter().rev().take_while(|(at, _)| *at >= done.span.last);
+            if let Some((_, time)) = covering.last() {
+                job.waits.synced(*time);
             }
-            _ => {
-                self.pop_front();
-
-                // For the latency statistics, find the first sync that covered this entry.
-                let covering = self.synced.iter().rev().take_while(|(synced, _)| *synced >= index);
-                if let Some((_, time)) = covering.last() {
-                    job.waits.synced(*time);
-                }
-                Some(job)
-            }
+            self.finished.push_back(job);
         }
     }
 
-    /// Like [`Proposals::applied`], but for a batch that no longer waits for its later entries.
-    pub(crate) fn abandon(&mut self, index: Index) {
-        if self.waiting.front().is_some_and(|front| front.span.last == index) {
-            self.pop_front();
-        }
+    /// Removes and returns the next batch whose entries are all applied.
+    #[inline]
+    pub(crate) fn take_finished(&mut self) -> Option<Box<Job>> {
+        self.finished.pop_front()
     }
 
-    /// Removes and returns all matching batches. `matches` receives the index of a batch's last
-    /// entry. The entries may still be committed.
+    /// Withdraws all replies that uncommitted entries have given. The batches keep waiting, because
+    /// the next leader may still commit those entries.
+    pub(crate) fn withdraw_replies(&mut self) {
+        self.waiting.iter_mut().for_each(|proposed| proposed.withdraw_replies(&self.marks));
+        self.marks.clear();
+    }
+
+    /// Removes and returns all matching batches, without the replies of uncommitted entries.
+    /// `matches` receives the index of a batch's last entry. The entries may still be committed.
     pub(crate) fn take_if(&mut self, matches: impl Fn(Index, &Job) -> bool) -> Jobs {
         let mut taken = Jobs::new();
-        for Proposed { span, job, .. } in &mut self.waiting {
-            taken.extend(job.take_if(|job| matches(span.last, job)));
+        for proposed in &mut self.waiting {
+            // Whether a batch has writes left depends on its cursor, so ask about the batch as it
+            // would be returned.
+            let Some(job) = &mut proposed.job else { continue };
+            let mark = first_mark(&self.marks, proposed.span, proposed.answered);
+            if job.as_of(mark.map(|(_, mark)| mark), |job| matches(proposed.span.last, job)) {
+                proposed.withdraw_replies(&self.marks);
+                taken.extend(proposed.job.take().map(resumable));
+            }
         }
         taken
     }
 
-    /// Removes and returns all batches whose first entry is at or before `index`.
+    /// Removes and returns all batches whose first entry is at or before `index`. None of them may
+    /// have replies from uncommitted entries.
     pub(crate) fn take_up_to(&mut self, index: Index) -> Jobs {
         let count = self.waiting.partition_point(|waiting| waiting.span.first <= index);
-        (0..count).filter_map(|_| self.pop_front()?.job).collect()
-    }
-
-    fn pop_front(&mut self) -> Option<Proposed> {
-        self.remove(0)
-    }
-
-    #[inline]
-    fn remove(&mut self, at: usize) -> Option<Proposed> {
-        let removed = self.waiting.remove(at)?;
-        self.cost.growth -= removed.cost.growth;
-        self.cost.opened_sessions -= removed.cost.opened_sessions;
-        Some(removed)
-    }
-
-    /// Returns the total cost of all unapplied writes.
-    pub(crate) fn cost(&self) -> Cost {
-        self.cost
+        self.waiting.drain(..count).filter_map(|proposed| proposed.job.map(resumable)).collect()
     }
 
     /// Returns the number of batches with undecided entries.
@@ -263,4 +268,31 @@ impl Proposals {
     pub(crate) fn is_idle(&self) -> bool {
         self.waiting.iter().all(|proposed| proposed.job.is_none())
     }
+}
+
+impl Proposed {
+    /// Withdraws the replies that uncommitted entries have given.
+    fn withdraw_replies(&mut self, marks: &VecDeque<(Index, JobMark)>) {
+        if let Some((index, mark)) = first_mark(marks, self.span, self.answered) {
+            self.job.iter_mut().for_each(|job| job.rewind(mark));
+            self.answered = index - 1;
+        }
+    }
+}
+
+/// Returns the first uncommitted entry of `span` that has answered its batch, and the batch's
+/// progress before that entry. The batch has the replies up to the entry `answered`.
+fn first_mark(
+    marks: &VecDeque<(Index, JobMark)>,
+    span: Span,
+    answered: Index,
+) -> Option<(Index, JobMark)> {
+    let first = marks.partition_point(|(index, _)| *index < span.first);
+    marks.get(first).copied().filter(|(index, _)| *index <= answered)
+}
+
+/// Prepares a batch that no longer waits for its entries for another attempt.
+fn resumable(mut job: Box<Job>) -> Box<Job> {
+    job.has_lost_session = false;
+    job
 }

@@ -26,7 +26,6 @@ use model::operation::NewValue;
 use model::response::MissReason;
 
 use super::Dataset;
-use super::rules::WriteTarget;
 use crate::keystore::feeds::expiries::ExpirySource;
 use crate::keystore::items::{BYTES_PER_SLOT, Due, HashedKey, Item, ItemRef, SUBTABLES, Sum};
 
@@ -111,7 +110,10 @@ impl Dataset {
         self.keyspace.position.alive.clock_ms = clock_ms;
 
         // Subtract each ended step from the totals. Its items stay in the table until the sweep.
-        while let Some(sum) = self.keyspace.sums.expire(clock_ms) {
+        while let Some((step, sum)) = self.keyspace.sums.expire(clock_ms) {
+            if self.undo.is_ahead() {
+                self.undo.record_step(step, sum);
+            }
             self.keyspace.position.sum.subtract(sum);
             self.sweeper.dead_items = self.sweeper.dead_items.saturating_add(sum.items);
             self.sweeper.expired += sum.items;
@@ -223,25 +225,30 @@ impl Dataset {
         self.store(None, hash, head, NewValue::Whole(&tree.totals().encode()));
     }
 
+    /// Returns whether `item` is dead, and stays so after a rewind.
+    #[inline]
+    fn may_free(&self, item: ItemRef<'_>) -> bool {
+        !self.keyspace.is_retained(item) && !self.undo.pins(item, self.keyspace.clock_ms())
+    }
+
     /// Frees the expired, flushed and prefix-deleted items in the next subtable of the table.
     /// Returns the cost in slots.
     pub(crate) fn sweep_subtable(&mut self) -> usize {
-        let swept = self.keyspace.table.begin_sweep_step(self.sweeper.swept_subtables, |item| {
-            !self.keyspace.is_retained(item)
-        });
+        let swept = (self.keyspace.table)
+            .begin_sweep_step(self.sweeper.swept_subtables, |item| self.may_free(item));
         let mut cost = swept.examined.max(1);
         for &hash in &swept.dead_hashes {
             let keyspace = &self.keyspace;
-            let is_dead_item = |item: ItemRef<'_>| {
-                !keyspace.is_retained(item) && keyspace.table.hash_of(item) == hash
-            };
+            let is_dead_item =
+                |item: ItemRef<'_>| self.may_free(item) && keyspace.table.hash_of(item) == hash;
             let Some((place, item)) = keyspace.table.find(hash, is_dead_item) else { continue };
             cost += 1 + item.encoded_bytes() / BYTES_PER_SLOT;
             let reason = keyspace.position.alive.miss_reason(item);
             let is_unread = reason != MissReason::Absent && !item.usage.get().was_read();
             self.sweeper.reclaimed.unread += u64::from(is_unread);
             self.indexes.miss_reasons.record(hash, reason);
-            self.remove_at(place);
+            self.release(place);
+            self.discard_at(place);
         }
         self.keyspace.table.finish_sweep_step(&swept);
         self.sweeper.swept_subtables += swept.subtables;

@@ -13,6 +13,7 @@ pub(super) mod rules;
 pub(super) mod saved_usages;
 pub(super) mod series;
 mod store;
+pub(super) mod undo;
 mod unreported;
 mod write;
 
@@ -20,7 +21,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use model::item::{EXPIRY_STEP_MS, Stamp};
+use model::commands::{PORTS, SILENT_PORT};
+use model::item::{CHANNELS_DB, EXPIRY_STEP_MS, Stamp};
 use model::response::{ItemSource, ItemWithUsage, MissReason, PREFETCH_KEYS};
 use model::settings::ClusterSettings;
 
@@ -31,6 +33,7 @@ use crate::keystore::items::{Budget, Garbage, ItemRef, Keyspace, Scratch};
 use crate::semantics::Semantics;
 use digest::Digest;
 use export::Export;
+use undo::UndoLog;
 use unreported::UnreportedExpiries;
 
 pub use digest::encode_settings;
@@ -47,6 +50,9 @@ pub(crate) struct Dataset {
     pub(crate) settings: Arc<ClusterSettings>,
     /// The items that this server, as the leader, is copying to another shard.
     pub(crate) export: Option<Box<Export>>,
+    pub(crate) undo: UndoLog,
+    /// The number of writes and evictions that this server has executed.
+    pub(crate) changes: u64,
     unreported: UnreportedExpiries,
     scratch: Scratch,
 }
@@ -61,6 +67,8 @@ impl Dataset {
             budget: Budget::default(),
             settings: Arc::default(),
             export: None,
+            undo: UndoLog::default(),
+            changes: 0,
             unreported: UnreportedExpiries::default(),
             scratch: Scratch::default(),
         }
@@ -101,11 +109,33 @@ impl Dataset {
         let garbage = &mut self.sweeper.garbage;
         self.feeds.history.configure(&self.settings, &self.keyspace.position, garbage);
     }
+
+    /// Drops the Pub/Sub messages that no client port needs any more. Does nothing while the
+    /// registry of ports has an uncommitted change, because a rewind could bring a port back.
+    pub(crate) fn drop_delivered_messages(&mut self) {
+        let is_uncommitted = |key: &[u8]| {
+            let hash = self.keyspace.table.hash_in(CHANNELS_DB, key);
+            self.undo.has_changed(hash, self.keyspace.table.get(hash, key))
+        };
+        if !is_uncommitted(&PORTS) && !is_uncommitted(&SILENT_PORT) {
+            self.feeds.ring.drop_unneeded(&self.keyspace);
+        }
+    }
 }
 
 // Lookups for replies to clients.
 
 impl Dataset {
+    /// Returns the item under `key` in the table, whether or not it is alive. Notes which
+    /// uncommitted entry the result depends on, if any.
+    #[inline(always)]
+    pub(crate) fn look_up_for_read(&self, hash: u64, key: &[u8]) -> Option<ItemRef<'_>> {
+        let Keyspace { table, position, .. } = &self.keyspace;
+        let found = table.get(hash, key);
+        self.undo.note_lookup(hash, found, (position.applied, position.alive.clock_ms));
+        found
+    }
+
     /// Looks up the plain item (one that memcached clients can use) under `key`. Returns the item
     /// if it is visible, or if the predicate `also` returns `true` for it. Otherwise returns the
     /// reason for the miss.
@@ -116,7 +146,7 @@ impl Dataset {
         also: impl Fn(ItemRef<'_>) -> bool,
     ) -> Result<ItemRef<'_>, MissReason> {
         let hash = self.keyspace.table.hash(key);
-        let Some(item) = self.keyspace.table.get(hash, key).filter(|item| item.is_plain()) else {
+        let Some(item) = self.look_up_for_read(hash, key).filter(|item| item.is_plain()) else {
             return Err(self.indexes.miss_reasons.reason_for(hash));
         };
         let is_visible = self.keyspace.is_visible(item) || also(item);

@@ -1,5 +1,5 @@
-//! The rules for how a write changes items. The keystore and the lookahead (the leader's view of
-//! entries that are not yet applied) both run this code, so they always agree.
+//! The rules for how a write changes items. A leader and its followers run this same code for every
+//! entry, so they always agree.
 //!
 //! A large collection or string is stored as a [`Tree`] of entries. A transaction changes a tree
 //! with *splices*, each of which replaces a range of entries. A *token* is an item's cas value.
@@ -9,10 +9,9 @@ use collections::types::Chunks;
 use collections::{DetachedNodes, Journaled, MAX_LEAF_BYTES, Splices, Tree};
 use model::item::{EventKind, ItemType, ItemView, Marks, Stamp};
 use model::limits::MAX_ITEM_BYTES;
-use model::message::Audience;
 use model::operation::{Change, NewValue, Operation, Outcome, Target, packed_keys};
 use model::response::Prefetcher;
-use model::transaction::{Base, Edit, Effect, Put, Spliced, Swap};
+use model::transaction::{Base, Edit, Effect, Put, Spliced};
 
 use super::Dataset;
 use crate::keystore::items::{HashedKey, ItemRef, detached};
@@ -36,72 +35,21 @@ impl EditContext {
     }
 }
 
-/// A destination for writes. The required methods provide the storage, and the provided methods
-/// implement the rules.
-pub(crate) trait WriteTarget {
-    /// Returns the applied state.
-    fn dataset(&self) -> &Dataset;
-
-    /// Returns the counter that holds the last cas token issued.
-    fn last_token(&mut self) -> &mut u64;
-
+impl Dataset {
     /// Returns the live item under a key.
-    fn item(&self, at: HashedKey<'_>) -> Option<ItemRef<'_>>;
+    #[inline(always)]
+    fn item(&self, at: HashedKey<'_>) -> Option<ItemRef<'_>> {
+        self.keyspace.find_item(at.hash, at.key)
+    }
 
     /// Returns the item last stored under a key, even if the current entry has flushed it.
-    fn last_stored(&self, at: HashedKey<'_>) -> Option<ItemRef<'_>>;
-
-    /// Stores an item with the metadata of `head` and the given value.
-    fn store(
-        &mut self,
-        event: Option<EventKind>,
-        hash: u64,
-        head: ItemView<'_>,
-        value: NewValue<'_>,
-    );
-
-    fn delete(&mut self, at: HashedKey<'_>);
-
-    /// Removes the items of database 0 whose keys start with `prefix`, or all of them if it is
-    /// `None`.
-    fn remove_all(&mut self, prefix: Option<&[u8]>);
-
-    /// Schedules a flush of database 0 for the time `at_ms`.
-    fn flush_at(&mut self, at_ms: u64);
-
-    /// Swaps databases.
-    fn swap(&mut self, swap: Swap<'_>);
-
-    /// Publishes a message. No item is changed.
-    fn publish(&mut self, _: Audience, _channel: &[u8], _payload: &[u8]) {}
-
-    /// Tries to apply splices to an item's own tree without replacing the item. `head` is the
-    /// metadata of the result. The splices come with the buffer that [`Tree::apply_from`] may share.
-    /// Returns `false` if nothing was changed.
-    fn try_splice(
-        &mut self,
-        event: Option<EventKind>,
-        hash: u64,
-        head: ItemView<'_>,
-        splices: (Splices<'_>, Option<&Bytes>),
-    ) -> bool;
-
-    /// Returns the tree of the item that `splices` are about to change. If possible, the tree is
-    /// moved out of the item so that it can be modified in place.
-    fn take_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Option<Tree>;
-
-    /// Changes a setting of the cluster.
-    fn set_setting(&mut self, name: &[u8], value: &[u8]);
-
-    /// Disposes of the nodes that `splices` have removed from a tree.
-    fn dispose(&mut self, remains: DetachedNodes, splices: Splices<'_>);
-
-    /// Accounts for the work of copying a string of `bytes` bytes into a tree.
-    fn record_copy(&mut self, bytes: usize);
+    fn last_stored(&self, at: HashedKey<'_>) -> Option<ItemRef<'_>> {
+        self.keyspace.table.get(at.hash, at.key)
+    }
 
     /// Executes a memcached operation. `hash` is the hash of its key, if it has exactly one.
     #[inline(always)]
-    fn apply_operation(
+    pub(crate) fn apply_operation(
         &mut self,
         operation: &Operation<&[u8]>,
         stamp: Stamp,
@@ -114,17 +62,17 @@ pub(crate) trait WriteTarget {
             Target::Items(keys) => {
                 let mut prefetcher = Prefetcher::new(packed_keys(keys));
                 let outcomes = packed_keys(keys).map(|key| {
-                    prefetcher.step(self.dataset());
-                    let hash = self.dataset().keyspace.table.hash(key);
+                    prefetcher.step(self);
+                    let hash = self.keyspace.table.hash(key);
                     self.apply_to_item(operation, stamp, HashedKey { db: 0, key, hash })
                 });
                 let found = outcomes.filter(|outcome| *outcome != Outcome::NotFound).last();
                 return found.unwrap_or(Outcome::NotFound);
             }
-            Target::Prefix(prefix) => self.remove_all(Some(prefix)),
+            Target::Prefix(prefix) => self.delete_prefix(prefix),
             Target::All(flush) => match flush.later(stamp) {
-                Some(at_ms) => self.flush_at(at_ms),
-                None => self.remove_all(None),
+                Some(at_ms) => self.keyspace.position.flush_at_ms = at_ms,
+                None => self.flush(0),
             },
             Target::Session(_) => {}
         }
@@ -156,13 +104,13 @@ pub(crate) trait WriteTarget {
                 let is_store = outcome == Outcome::Stored;
                 return if is_store { Outcome::NotStored } else { Outcome::NotFound };
             }
-            Change::Remove => self.delete(at),
+            Change::Remove => self.remove(EventKind::Delete, at.hash, at.key),
             Change::Mark { deadline_ms, marks } => {
                 self.set_deadline_and_marks(at, deadline_ms, Some(marks));
             }
             Change::Put { flags, deadline_ms, marks, cas, value } => {
-                *self.last_token() += 1;
-                let cas = cas.unwrap_or(*self.last_token());
+                self.keyspace.position.cas_counter += 1;
+                let cas = cas.unwrap_or(self.keyspace.position.cas_counter);
                 let key = at.key;
                 let head = ItemView { key, flags, cas, deadline_ms, marks, ..ItemView::default() };
                 match value {
@@ -180,7 +128,7 @@ pub(crate) trait WriteTarget {
     #[inline(never)]
     fn append(&mut self, at: HashedKey<'_>, head: ItemView<'_>, more: &[u8]) {
         let event = Some(EventKind::Set);
-        let has_chosen_token = head.cas != *self.last_token();
+        let has_chosen_token = head.cas != self.keyspace.position.cas_counter;
         let old = self.item(at).map_or_default(ItemRef::view);
         let length = old.string().len();
         // The history looks up old versions of chunked strings by cas token. A token that the
@@ -200,13 +148,17 @@ pub(crate) trait WriteTarget {
         chunks.write(length, more);
         let encoded = chunks.0.encoded_splices().into_owned();
         drop(chunks);
-        let mut tree = self.take_or_build_tree(at, Splices(&encoded));
-        self.edit_tree(&mut tree, Splices(&encoded), None);
+        let splices = Splices(&encoded);
+        if self.splice_in_place(event, at.hash, head, (splices, None)) {
+            return;
+        }
+        let mut tree = self.take_or_build_tree(at, splices);
+        self.edit_tree(&mut tree, splices, None);
         self.store_tree(event, at.hash, head, &tree);
     }
 
     /// Sets the deadline and optionally the marks of an item, if the item exists.
-    fn set_deadline_and_marks(
+    pub(crate) fn set_deadline_and_marks(
         &mut self,
         at: HashedKey<'_>,
         deadline_ms: u64,
@@ -222,7 +174,7 @@ pub(crate) trait WriteTarget {
         let head = ItemView { key: at.key, deadline_ms, marks: marks.unwrap_or(old.marks), ..old };
 
         // Move a long value out of the item, so that later metadata changes need not copy it.
-        let may_detach = self.dataset().keyspace.position.semantics().has_string_trees;
+        let may_detach = self.keyspace.position.semantics().has_string_trees;
         if is_long && may_detach {
             let tree = detached::detach(self.item(at).map_or(b"", |old| old.view().value));
             self.record_copy(tree.totals().bytes);
@@ -233,10 +185,15 @@ pub(crate) trait WriteTarget {
 
     /// Applies one change of a transaction. `hash` is the hash of the change's key.
     #[inline(always)]
-    fn edit(&mut self, Effect { db, key, edit }: Effect<'_>, hash: u64, context: &mut EditContext) {
+    pub(super) fn edit(
+        &mut self,
+        Effect { db, key, edit }: Effect<'_>,
+        hash: u64,
+        context: &mut EditContext,
+    ) {
         let at = HashedKey { db, key, hash };
         match edit {
-            Edit::Remove => self.delete(at),
+            Edit::Remove => self.remove(EventKind::Delete, at.hash, at.key),
             Edit::Deadline(deadline_ms) => self.set_deadline_and_marks(at, deadline_ms, None),
             Edit::Put(put @ Put { deadline_ms, item_type, flags, token, .. }) => {
                 let cas = self.take_token(context, token);
@@ -253,7 +210,7 @@ pub(crate) trait WriteTarget {
             }
             Edit::Hold => context.held.push(self.shared_tree(at)),
             Edit::Splice(spliced) => self.splice(at, &spliced, context),
-            Edit::Swap(swap) => self.swap(swap),
+            Edit::Swap(swap) => self.swap_databases(swap),
             Edit::Configure(value) => self.set_setting(key, value),
             Edit::Publish(audience, payload) => self.publish(audience, key, payload),
         }
@@ -271,8 +228,8 @@ pub(crate) trait WriteTarget {
         let owner = context.owner.as_ref();
         let mut tree = match base {
             Base::Empty => Tree::default(),
+            Base::Own if self.splice_in_place(event, hash, head, (splices, owner)) => return,
             Base::Own if item_type == ItemType::String => self.take_or_build_tree(at, splices),
-            Base::Own if self.try_splice(event, hash, head, (splices, owner)) => return,
             Base::Own => self.take_tree(at, splices).unwrap_or_default(),
             Base::Held(number) => context.held.get_mut(number).map_or_default(std::mem::take),
         };
@@ -307,7 +264,7 @@ pub(crate) trait WriteTarget {
         tree
     }
 
-    /// Like [`WriteTarget::take_tree`], but also converts a contiguous string to a tree.
+    /// Like [`Dataset::take_tree`], but also converts a contiguous string to a tree.
     fn take_or_build_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Tree {
         match self.last_stored(at).and_then(|old| old.view().tree) {
             Some(_) => self.take_tree(at, splices).unwrap_or_default(),
@@ -320,7 +277,8 @@ pub(crate) trait WriteTarget {
     #[inline]
     fn take_token(&mut self, context: &EditContext, token: u32) -> u64 {
         let cas = context.cas_counter + u64::from(token);
-        *self.last_token() = cas.max(*self.last_token());
+        let counter = &mut self.keyspace.position.cas_counter;
+        *counter = cas.max(*counter);
         cas
     }
 }

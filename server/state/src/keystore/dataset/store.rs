@@ -11,7 +11,6 @@ use model::item::{EventKind, ItemType, ItemView, Stamp};
 use model::operation::NewValue;
 
 use super::Dataset;
-use super::rules::WriteTarget as _;
 use crate::keystore::feeds::History;
 use crate::keystore::indexes::{Indexes, Replaced};
 use crate::keystore::items::{
@@ -41,6 +40,11 @@ struct Previous {
     was_visible: bool,
     /// Whether the history must keep the item's version.
     must_keep_version: bool,
+    /// Whether something other than the undo log keeps the item's memory alive.
+    is_shared: bool,
+    /// Whether the write is uncommitted, and the item is dead in the committed state. A rewind does
+    /// not bring such an item back, just as if the sweep had freed it.
+    is_not_restored: bool,
 }
 
 impl Write {
@@ -64,7 +68,7 @@ impl Write {
 
 impl Dataset {
     /// Stores an item with the metadata of `head` and the given value.
-    pub(super) fn store_item(
+    pub(super) fn store(
         &mut self,
         event: Option<EventKind>,
         hash: u64,
@@ -72,7 +76,11 @@ impl Dataset {
         value: NewValue<'_>,
     ) {
         let place = self.keyspace.table.locate(hash, head.key);
-        let write = self.begin_write(event, hash, &head, place);
+        let mut write = self.begin_write(event, hash, &head, place);
+        if self.undo.is_ahead() {
+            let shares_tree = head.tree.is_some() || matches!(value, NewValue::Appended([]));
+            write.old.is_not_restored = !self.record_old(hash, head.key, place, shares_tree);
+        }
         let mut digits = itoa::Buffer::new();
         let head = self.fields_of(ItemView { value: supplied_bytes(value, &mut digits), ..head });
         let Dataset { keyspace, indexes, feeds, .. } = self;
@@ -103,29 +111,67 @@ impl Dataset {
         let Some((place, old)) = table.find(hash, |item| item.key() == head.key) else {
             return false;
         };
-        let Some(tree) = old.tree() else { return false };
+        // The tree of a detached value does not hold the chunks that splices refer to.
+        let Some(tree) = old.tree().filter(|_| old.detached_value().is_none()) else {
+            return false;
+        };
         let header = Header::of(&self.fields_of(ItemView { tree: Some(tree), ..head }));
         if header.length != old.header_bytes()
             || table.is_shared(place)
+            || (self.undo.is_ahead() && !self.keyspace.is_retained(old))
             || self.feeds.history.needs_version(old)
         {
             return false;
         }
         let write = self.begin_write(event, hash, &head, Some(place));
         let head = self.fields_of(head);
-        let Dataset { keyspace, indexes, feeds, .. } = self;
+        let Dataset { keyspace, indexes, feeds, undo, .. } = self;
         let item = keyspace.table.boxed_mut(place, head.database);
         let item = item.expect("an item with a tree is boxed, and this one is not shared");
         let mut remains = DetachedNodes::default();
-        item.edit_tree(&header, write.usage, |tree| {
-            splices.for_each(|splice| tree.apply_from(owner, splice, &mut remains));
+        let mut recorded = 0;
+        item.edit_tree(|tree| {
+            for splice in splices {
+                if undo.is_ahead() {
+                    undo.record_splice(tree, splice);
+                    recorded += 1;
+                }
+                tree.apply_from(owner, splice, &mut remains);
+            }
         });
+        if undo.is_ahead() {
+            undo.record_head(hash, item.borrowed(), recorded);
+        }
+        item.replace_header(&header, write.usage);
         let item = item.borrowed();
         let view = ItemView { value: item.inline_value(), tree: item.tree(), ..head.item };
         let sum = write.record(indexes, &mut feeds.history, item, &view);
         self.dispose(remains, splices);
         self.end_write(&write, &head, sum);
         true
+    }
+
+    /// Records the item at `place`, which an uncommitted entry is about to replace or remove.
+    /// Returns whether a rewind will restore it.
+    ///
+    /// An item that is dead in the committed state is not restored. If a prefix delete has hidden
+    /// it, its tombstone may be gone by then, and the item would come back to life.
+    #[inline]
+    pub(super) fn record_old(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        place: Option<ItemLocation>,
+        shares_tree: bool,
+    ) -> bool {
+        let Dataset { keyspace, undo, .. } = self;
+        let old = place.map(|place| keyspace.table.at(place));
+        let old = old.filter(|it| keyspace.is_retained(*it) || undo.pins(*it, keyspace.clock_ms()));
+        match old {
+            Some(item) => undo.record_item(hash, item, shares_tree),
+            None => undo.record_absent(hash, key),
+        }
+        old.is_some()
     }
 
     #[inline(always)]
@@ -149,7 +195,8 @@ impl Dataset {
         let Dataset { keyspace, feeds, sweeper, .. } = self;
         let mut usage = Usage::UNKNOWN;
         let mut old = Previous::default();
-        if let Some(item) = place.map(|place| keyspace.table.at(place)) {
+        if let Some(place) = place {
+            let item = keyspace.table.at(place);
             let sum = Sum::of(item);
             if let Some(digest) = &mut sweeper.digest {
                 digest.on_item_removed(item, sum);
@@ -163,6 +210,7 @@ impl Dataset {
             };
             old.was_visible = head.deadline_ms != 0 && keyspace.is_visible(item);
             old.must_keep_version = feeds.history.needs_version(item);
+            old.is_shared = keyspace.table.is_shared(place);
         }
         Write {
             event: event.filter(|_| is_observable),
@@ -177,7 +225,7 @@ impl Dataset {
     /// Builds a new item and puts it into the table. Returns its contribution to the sums.
     #[inline(never)]
     fn put_new_item(&mut self, write: &Write, head: &ItemFields<'_>, value: NewValue<'_>) -> Sum {
-        let Dataset { keyspace, indexes, feeds, sweeper, scratch, budget, .. } = self;
+        let Dataset { keyspace, indexes, feeds, sweeper, scratch, budget, undo, .. } = self;
         let table = &mut keyspace.table;
         let previous = write.place.map(|place| table.at(place));
         let new = scratch.build_replacement(previous, (head, write.usage), value);
@@ -185,14 +233,19 @@ impl Dataset {
 
         // Save the old item's version for the history if needed, and count its memory if a snapshot
         // keeps it alive.
-        if let Some((place, previous)) = write.place.zip(previous) {
+        if let Some(previous) = previous {
             if write.old.must_keep_version {
-                let next = write.event.is_some().then_some(item);
+                // The version may be stored as its difference to the new item, unless it has to
+                // outlive a rewind that removes that item.
+                let next = (write.event.is_some() && !write.old.is_not_restored).then_some(item);
                 budget.extend(
                     feeds.history.keep_version(previous, next, head.item.cas) / BYTES_PER_SLOT,
                 );
+                if undo.is_ahead() && !write.old.is_not_restored {
+                    undo.record_version(previous.view().cas);
+                }
             }
-            if table.is_shared(place) {
+            if write.old.is_shared {
                 sweeper.count_retained(previous);
             }
         }

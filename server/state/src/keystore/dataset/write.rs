@@ -1,17 +1,16 @@
 //! Changes individual items in the table and keeps the sums and indexes consistent with them.
 //!
-//! This is the storage side of [`WriteTarget`], whose rules are in `rules.rs`. Items are stored by
-//! `store.rs`. The *sums* are running totals of the live items' count, memory and content hashes. A
-//! *dead* item has expired or been flushed, and stays in the table until the background sweep frees
+//! The rules for what a write does are in `rules.rs`, and items are stored by `store.rs`. The
+//! *sums* are running totals of the live items' count, memory and content hashes. A *dead* item has
+//! expired or been flushed, and stays in the table until the background sweep frees
 //! it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use collections::{DetachedNodes, Splices, Tree};
-use model::item::{Db, EventKind, ItemView, Stamp, step_of};
+use model::item::{Db, EventKind, Stamp, step_of};
 use model::message::Audience;
 use model::operation::{NewValue, Operation, Outcome, Target, packed_keys};
 use model::response::MissReason;
@@ -19,7 +18,7 @@ use model::shards::Layout;
 use model::transaction::{Edit, Effect, Swap};
 
 use super::Dataset;
-use super::rules::{EditContext, WriteTarget, splice_work_bytes};
+use super::rules::{EditContext, splice_work_bytes};
 use crate::keystore::feeds::notifications::{event_of, notify_change};
 use crate::keystore::items::{
     BYTES_PER_SLOT, DatabaseId, Due, HashedKey, Item, ItemLocation, ItemRef, Sum,
@@ -28,76 +27,33 @@ use crate::keystore::items::{
 /// The amount that one change takes from the work budget of the current turn of the server's loop.
 const SLOTS_PER_CHANGE: usize = 2;
 
-impl WriteTarget for Dataset {
-    #[inline(always)]
-    fn dataset(&self) -> &Dataset {
-        self
-    }
-
-    #[inline(always)]
-    fn last_token(&mut self) -> &mut u64 {
-        &mut self.keyspace.position.cas_counter
-    }
-
-    #[inline(always)]
-    fn item(&self, at: HashedKey<'_>) -> Option<ItemRef<'_>> {
-        self.keyspace.find_item(at.hash, at.key)
-    }
-
-    fn delete(&mut self, at: HashedKey<'_>) {
-        self.remove(EventKind::Delete, at.hash, at.key);
-    }
-
-    fn remove_all(&mut self, prefix: Option<&[u8]>) {
-        match prefix {
-            Some(prefix) => self.delete_prefix(prefix),
-            None => self.flush(0),
-        }
-    }
-
-    fn flush_at(&mut self, at_ms: u64) {
-        self.keyspace.position.flush_at_ms = at_ms;
-    }
-
-    fn swap(&mut self, swap: Swap<'_>) {
-        self.swap_databases(swap);
-    }
-
-    fn publish(&mut self, audience: Audience, channel: &[u8], payload: &[u8]) {
+impl Dataset {
+    /// Publishes a message. No item is changed.
+    pub(super) fn publish(&mut self, audience: Audience, channel: &[u8], payload: &[u8]) {
         let entry = (&self.keyspace, self.keyspace.position.applied);
         self.feeds.ring.add(entry, audience, channel, payload);
     }
 
-    fn last_stored(&self, at: HashedKey<'_>) -> Option<ItemRef<'_>> {
-        self.keyspace.table.get(at.hash, at.key)
-    }
-
-    #[inline(always)]
-    fn try_splice(
-        &mut self,
-        event: Option<EventKind>,
-        hash: u64,
-        head: ItemView<'_>,
-        splices: (Splices<'_>, Option<&Bytes>),
-    ) -> bool {
-        self.splice_in_place(event, hash, head, splices)
-    }
-
-    fn take_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Option<Tree> {
+    /// Returns the tree of the item that `splices` are about to change. If possible, the tree is
+    /// moved out of the item so that it can be modified in place.
+    pub(super) fn take_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Option<Tree> {
         let table = &mut self.keyspace.table;
         let place = table.locate(at.hash, at.key)?;
 
-        // Move the tree out only if neither the history nor a snapshot needs the old version.
+        // The history, the undo log and a snapshot each need the old version to stay intact.
         if self.feeds.history.needs_version(table.at(place)) {
             self.feeds.history.versions.set_pending_splices(splices);
-        } else if let Some(item) = table.boxed_mut(place, table.databases.id(at.db)) {
+        } else if !self.undo.is_ahead()
+            && let Some(item) = table.boxed_mut(place, table.databases.id(at.db))
+        {
             return item.take_tree();
         }
         table.at(place).tree().cloned()
     }
 
+    /// Changes a setting of the cluster.
     #[cold]
-    fn set_setting(&mut self, name: &[u8], value: &[u8]) {
+    pub(super) fn set_setting(&mut self, name: &[u8], value: &[u8]) {
         let index = self.keyspace.position.applied;
         let held_slots = |data: &Dataset| data.settings.shard_layout().map(Layout::held_slots);
         let before = held_slots(self);
@@ -111,29 +67,18 @@ impl WriteTarget for Dataset {
         }
     }
 
-    fn dispose(&mut self, remains: DetachedNodes, splices: Splices<'_>) {
+    /// Disposes of the nodes that `splices` have removed from a tree.
+    pub(super) fn dispose(&mut self, remains: DetachedNodes, splices: Splices<'_>) {
         self.budget.extend(splice_work_bytes(splices) / BYTES_PER_SLOT);
         self.sweeper.retained_bytes.fetch_add(remains.retained_bytes as u64, Ordering::Relaxed);
         self.sweeper.garbage.add_removed_nodes(remains);
     }
 
-    fn record_copy(&mut self, bytes: usize) {
+    /// Accounts for the work of copying a string of `bytes` bytes.
+    pub(crate) fn record_copy(&mut self, bytes: usize) {
         self.budget.extend(2 * bytes / BYTES_PER_SLOT);
     }
 
-    #[inline(always)]
-    fn store(
-        &mut self,
-        event: Option<EventKind>,
-        hash: u64,
-        item: ItemView<'_>,
-        value: NewValue<'_>,
-    ) {
-        self.store_item(event, hash, item, value);
-    }
-}
-
-impl Dataset {
     #[inline(always)]
     pub(crate) fn apply_effect(
         &mut self,
@@ -170,9 +115,10 @@ impl Dataset {
         // token shows that a value was stored.
         let before: BTreeMap<_, _> =
             keys.into_iter().map(|key| (key, deadline_of(self, key))).collect();
-        let last_token = *self.last_token();
+        let last_token = self.keyspace.position.cas_counter;
         let outcome = self.apply_operation(operation, stamp, hash);
-        let stored_as = (*self.last_token() != last_token).then(|| event_of(operation));
+        let stored_as =
+            (self.keyspace.position.cas_counter != last_token).then(|| event_of(operation));
         for (key, old_ms) in before {
             notify_change([old_ms, deadline_of(self, key)], stored_as, |class, event| {
                 self.feeds.notify(&self.keyspace, (class, event), (0, key));
@@ -190,8 +136,23 @@ impl Dataset {
             if (self.keyspace.layout.is_none() || self.note_change(db, hash, key)) && is_visible {
                 self.feeds.history.record_removal(event, db, key);
             }
-            self.remove_at(place);
+            self.release(place);
+            if self.undo.is_ahead() {
+                self.record_removal(place, key);
+            }
+            self.discard_at(place);
         }
+    }
+
+    /// Records that an uncommitted entry removes the item at `place`.
+    fn record_removal(&mut self, place: ItemLocation, key: &[u8]) {
+        let item = self.keyspace.table.at(place);
+        let version = self.feeds.history.needs_version(item).then(|| item.view().cas);
+        let is_restored = self.record_old(place.hash, key, Some(place), false);
+        if let Some(token) = version.filter(|_| is_restored) {
+            self.undo.record_version(token);
+        }
+        self.undo.record_removal(place.hash, self.keyspace.position.applied);
     }
 
     /// Reports a change of `key` to the export, if there is one. Returns whether clients can
@@ -204,16 +165,22 @@ impl Dataset {
         !self.keyspace.is_foreign(db, key)
     }
 
-    /// Removes an item from the table, the sums and the indexes.
-    pub(crate) fn remove_at(&mut self, place: ItemLocation) {
+    /// Does the bookkeeping for those who may still need an item that is about to be removed: a
+    /// snapshot that shares it, and the watchers of its last event.
+    pub(super) fn release(&mut self, place: ItemLocation) {
         let item = self.keyspace.table.at(place);
-        self.indexes.removed(place.hash, item);
         if self.keyspace.table.is_shared(place) {
             self.sweeper.count_retained(item);
         }
         if self.feeds.history.needs_version(item) {
             self.budget.extend(self.feeds.history.keep_version(item, None, 0) / BYTES_PER_SLOT);
         }
+    }
+
+    /// Removes an item from the table, the sums and the indexes.
+    pub(super) fn discard_at(&mut self, place: ItemLocation) {
+        let item = self.keyspace.table.at(place);
+        self.indexes.removed(place.hash, item);
         if let Some(digest) = &mut self.sweeper.digest {
             digest.on_item_removed(item, Sum::of(item));
         }
@@ -262,7 +229,7 @@ impl Dataset {
     /// Swaps databases. Locks stay in database 0 and keep their cas tokens. The leader has verified
     /// that they do not overwrite any item.
     #[cold]
-    fn swap_databases(&mut self, swap: Swap<'_>) {
+    pub(super) fn swap_databases(&mut self, swap: Swap<'_>) {
         let locks = if swap.origin(0) == 0 { Vec::new() } else { self.locks_with_prefix(b"") };
         for lock in locks.iter().map(Item::borrowed) {
             self.remove(EventKind::Delete, self.keyspace.table.hash_of(lock), lock.key());

@@ -21,12 +21,22 @@ use super::history::History;
 use super::notifications::notify_expired;
 use super::ring::Ring;
 use crate::keystore::indexes::deadlines::Deadlines;
-use crate::keystore::items::{Budget, Due, Keyspace, Position};
+use crate::keystore::items::{Budget, Due, Keyspace, Position, WorkShare};
 use crate::semantics::Semantics;
 
 /// The cost of one step. Each expiry takes two steps: one to find its item and one to record its
 /// event.
-pub(super) const SLOTS_PER_STEP: usize = 4;
+const SLOTS_PER_STEP: usize = 4;
+
+/// Returns the number of steps that the current turn can still take.
+pub(crate) fn steps_left(budget: &Budget) -> usize {
+    budget.remaining(WorkShare::Applying).div_ceil(SLOTS_PER_STEP)
+}
+
+/// Returns the number of expiries that can be recorded in `steps` steps.
+pub(crate) fn few_expiries(steps: usize) -> usize {
+    steps.saturating_sub(1) / 2
+}
 
 /// The structures in which expiries are found, and the budget that the work is charged to.
 pub(crate) struct ExpirySource<'a> {

@@ -10,8 +10,8 @@ use model::item::{Db, EventId, Stamp};
 use model::message::Audience;
 use model::settings::{Class, KeyspaceEvents};
 
-use crate::keystore::items::{Garbage, Keyspace, WorkShare};
-use expiries::{Expiries, ExpirySource, Prepared, SLOTS_PER_STEP};
+use crate::keystore::items::{Garbage, Keyspace};
+use expiries::{Expiries, ExpirySource, Prepared, few_expiries, steps_left};
 
 pub use history::{Excerpt, Gap, History, HistoryPolicy};
 pub use ring::Ring;
@@ -34,6 +34,25 @@ impl Feeds {
         let history = History::after(EventId::end_of(index));
         let ring = Ring::after(EventId::end_of(index));
         Feeds { history, ring, keyspace_events: KeyspaceEvents::default(), prepared: None }
+    }
+
+    /// Sets whether new events and messages are staged until their entry is committed.
+    #[inline]
+    pub(crate) fn set_staging(&mut self, is_on: bool) {
+        self.history.staged.is_on = is_on;
+        self.ring.is_staging = is_on;
+    }
+
+    /// Returns the size of the staged events and messages.
+    #[inline]
+    pub(crate) fn staged_bytes(&self) -> usize {
+        self.history.staged.bytes() + self.ring.staged_bytes()
+    }
+
+    /// Drops the staged events and messages, and stops staging.
+    pub(crate) fn discard_staged(&mut self) {
+        self.history.staged = Default::default();
+        self.ring.discard_staged();
     }
 
     /// Publishes a keyspace notification for the current entry, if its class is enabled.
@@ -67,13 +86,11 @@ impl Feeds {
     #[cold]
     pub(crate) fn prepare_expiries(&mut self, source: ExpirySource<'_>, index: u64, stamp: Stamp) {
         let ExpirySource { keyspace, deadlines, .. } = source;
-        let steps = source.budget.remaining(WorkShare::Applying).div_ceil(SLOTS_PER_STEP);
+        let steps = steps_left(source.budget);
         let prepared = self.take_prepared(index, stamp.clock_ms);
         let are_few = || {
             let due = deadlines.after(keyspace.clock_ms());
-            due.take_while(|due| due.ms <= stamp.clock_ms)
-                .nth(steps.saturating_sub(1) / 2)
-                .is_none()
+            due.take_while(|due| due.ms <= stamp.clock_ms).nth(few_expiries(steps)).is_none()
         };
 
         // There is nothing to prepare if the expiries are not recorded, or if they are few enough

@@ -5,6 +5,8 @@
 //! an omission marker in its place. Checkpoints include the ring, so a port can resume at any new
 //! leader, even one that has just started.
 //!
+//! The messages of an entry that a leader has executed are *staged* until that entry is committed.
+//!
 //! The ring always keeps [`MIN_RETAINED_BYTES`] of messages. Beyond that, it keeps only what a port
 //! may still fetch, according to the replicated registry of subscriptions:
 //!
@@ -68,6 +70,11 @@ pub struct Ring {
     extra_capacity_bytes: usize,
     /// The time of the first [tick](Ring::tick) after the last large message.
     large_at_ms: Option<u64>,
+    /// Whether the current entry is uncommitted.
+    pub(super) is_staging: bool,
+    /// The encoded messages of uncommitted entries, and the id of the last one.
+    staged: Vec<u8>,
+    newest_staged: EventId,
 }
 
 impl Ring {
@@ -149,13 +156,41 @@ impl Ring {
     ) {
         let message = Message { id: self.next_id(index), audience, channel, payload };
         if self.admit_or_omit(keyspace, message) {
-            self.push(message);
+            self.push_or_stage(message);
         }
-        // A message for a port may be the marker of a registration. If that registration has
-        // reported messages as delivered, they can now be dropped.
-        if audience == Audience::Port {
+        if is_registration(&message) && !self.is_staging {
             self.drop_unneeded(keyspace);
         }
+    }
+
+    /// Adds the staged messages of the entries up to `index`, which are committed. Returns whether
+    /// [`Ring::drop_unneeded`] should be called.
+    pub(crate) fn publish(&mut self, index: u64) -> bool {
+        if self.staged.is_empty() {
+            return false;
+        }
+        let mut staged = std::mem::take(&mut self.staged);
+        let mut messages = Messages(&staged);
+        let mut has_registration = false;
+        while let Some(message) = messages.next_if(|message| message.id.revision <= index) {
+            has_registration |= is_registration(&message);
+            self.push_or_merge(message);
+        }
+        staged.drain(..staged.len() - messages.0.len());
+        staged.shrink_to(MIN_RETAINED_BYTES.max(2 * staged.len()));
+        self.staged = staged;
+        has_registration
+    }
+
+    pub(super) fn staged_bytes(&self) -> usize {
+        self.staged.len()
+    }
+
+    /// Drops the staged messages, and stops staging.
+    pub(super) fn discard_staged(&mut self) {
+        (self.staged, self.newest_staged, self.is_staging) = Default::default();
+        // The entries may be executed again, and their messages must not count twice.
+        self.burst = Burst::default();
     }
 
     /// Like [`Ring::add`], but without copying the payload, which is `buffer[at..]`. The message
@@ -194,22 +229,41 @@ impl Ring {
         let omission = Message { audience: Audience::Port, channel: b"", payload: b"", ..message };
         match self.burst.decide(keyspace, &message) {
             BurstDecision::Keep => return true,
-            BurstDecision::Replace(payload) => self.push(Message { payload: &payload, ..omission }),
-            // Merge consecutive omissions into one that has the last id.
-            BurstDecision::Omit => {
-                let at = self.omission_at.unwrap_or(self.tail.len());
-                self.tail.truncate(at);
-                self.push(omission);
-                self.omission_at = (!self.tail.is_empty()).then_some(at);
+            BurstDecision::Replace(payload) => {
+                self.push_or_stage(Message { payload: &payload, ..omission });
             }
+            BurstDecision::Omit => self.push_or_stage(omission),
         }
         false
     }
 
     /// Returns the id for the next message published by the entry at `index`.
     fn next_id(&self, index: u64) -> EventId {
-        let number = if self.newest.revision == index { self.newest.number + 1 } else { 0 };
+        let newest = self.newest.max(self.newest_staged);
+        let number = if newest.revision == index { newest.number + 1 } else { 0 };
         EventId { revision: index, number }
+    }
+
+    fn push_or_stage(&mut self, message: Message<'_>) {
+        if self.is_staging {
+            message.encode(&mut self.staged);
+            self.newest_staged = message.id;
+        } else {
+            self.push_or_merge(message);
+        }
+    }
+
+    /// Adds a message. Consecutive omissions that name no topic are merged into one that has the
+    /// last id.
+    fn push_or_merge(&mut self, message: Message<'_>) {
+        let Message { audience, channel, payload, .. } = message;
+        if audience != Audience::Port || !channel.is_empty() || !payload.is_empty() {
+            return self.push(message);
+        }
+        let at = self.omission_at.unwrap_or(self.tail.len());
+        self.tail.truncate(at);
+        self.push(message);
+        self.omission_at = (!self.tail.is_empty()).then_some(at);
     }
 
     fn push(&mut self, message: Message<'_>) {
@@ -256,16 +310,14 @@ impl Ring {
         }
     }
 
-    /// Advances the ring's age by a period in which ports could fetch messages, and drops the
-    /// messages that no port needs any more.
-    pub(crate) fn age(&mut self, keyspace: &Keyspace, elapsed_ms: u64) {
+    /// Advances the ring's age by a period in which ports could fetch messages.
+    pub(crate) fn age(&mut self, elapsed_ms: u64) {
         self.age_ms += elapsed_ms;
-        self.drop_unneeded(keyspace);
     }
 
     /// Drops the oldest messages if every port has delivered them or has had enough time to fetch
     /// them.
-    fn drop_unneeded(&mut self, keyspace: &Keyspace) {
+    pub(crate) fn drop_unneeded(&mut self, keyspace: &Keyspace) {
         // `SILENT_PORT` exists if a port has stopped polling.
         if self.chunk_bytes <= MIN_RETAINED_BYTES
             || !keyspace.position.semantics().records_silent_ports
@@ -281,6 +333,12 @@ impl Ring {
             chunk.last.revision <= delivered || chunk.ended_ms + FETCH_TIMEOUT_MS <= age_ms
         });
     }
+}
+
+/// Returns whether `message` may be the marker of a port's registration. If that registration has
+/// reported messages as delivered, they can be dropped.
+fn is_registration(message: &Message<'_>) -> bool {
+    message.audience == Audience::Port && !message.channel.is_empty()
 }
 
 // Burst control, which keeps a flood of messages from pushing the messages of other channels out of

@@ -70,6 +70,11 @@ impl Deadlines {
             .flat_map(|(bound, leaf)| leaf.iter().map(move |packed| unpack(bound, *packed)))
     }
 
+    /// Like `after(ms).nth(n)`, but skips whole leaves without reading them.
+    pub(crate) fn nth_after(&self, ms: u64, n: usize) -> Option<Due> {
+        self.nth_from(Due::first_after(ms), n)
+    }
+
     /// Like `starting_at(due).nth(n)`, but skips whole leaves without reading them.
     pub(crate) fn nth_from(&self, due: Due, mut n: usize) -> Option<Due> {
         for (bound, leaf) in self.leaves_from(due) {

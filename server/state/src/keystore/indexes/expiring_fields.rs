@@ -89,18 +89,23 @@ impl ExpiringFields {
     }
 
     /// Returns the databases and keys of the hashes with a field that expires by `until_ms`,
-    /// earliest first. Examines up to `max_hashes` hashes, and drops the dead ones from the index.
+    /// earliest first. Examines up to `max_hashes` hashes. Drops the dead ones from the index,
+    /// unless they expired after `applied_ms`, the time of the last committed entry.
     pub(crate) fn keys_due_by(
         &mut self,
         keyspace: &Keyspace,
-        until_ms: u64,
+        (applied_ms, until_ms): (u64, u64),
         max_hashes: usize,
     ) -> Vec<(Db, Bytes)> {
         let due = self.by_deadline.range(..=(until_ms, u64::MAX));
         let due: Vec<u64> = due.take(max_hashes).map(|(_, hash)| *hash).collect();
         let mut keys = Vec::new();
         for hash in due {
-            match keyspace.table.get_by_hash(hash).filter(|item| keyspace.is_alive(*item)) {
+            let found = keyspace.table.get_by_hash(hash);
+            let may_return = |item: ItemRef<'_>| {
+                (applied_ms + 1..=keyspace.clock_ms()).contains(&item.deadline_ms())
+            };
+            match found.filter(|item| keyspace.is_alive(*item)) {
                 Some(item) if keyspace.is_foreign(keyspace.table.db_of(item), item.key()) => {
                     self.set(hash, None);
                     self.foreign.insert(hash);
@@ -108,6 +113,7 @@ impl ExpiringFields {
                 Some(item) => {
                     keys.push((keyspace.table.db_of(item), Bytes::copy_from_slice(item.key())));
                 }
+                None if found.is_some_and(may_return) => {}
                 None => self.set(hash, None),
             }
         }

@@ -44,11 +44,6 @@ impl ItemPrefix {
 pub(crate) struct Item(ThinArc<ItemPrefix, u8>);
 
 impl Item {
-    /// Creates an item with the fields and the value of `head`. `scratch` is a reusable buffer.
-    pub(crate) fn build(scratch: &mut Scratch, head: &ItemFields<'_>) -> Self {
-        scratch.write(head, b"", Usage::UNKNOWN).into_item()
-    }
-
     /// Copies `item` into new memory. `tree`, if given, must match the item's
     /// [totals](ItemRef::totals).
     #[inline]
@@ -106,26 +101,31 @@ impl Item {
         })
     }
 
-    /// Changes the item's tree with `edit`, and replaces the item's header with one of the same
-    /// length.
+    /// Changes the item's tree with `edit`. The caller must call [`Item::replace_header`] next.
     ///
     /// # Panics
     /// Panics if the item is shared or has no tree.
     #[inline]
-    pub(crate) fn edit_tree(
-        &mut self,
-        header: &Header,
-        usage: Usage,
-        edit: impl FnOnce(&mut Tree),
-    ) {
+    pub(crate) fn edit_tree(&mut self, edit: impl FnOnce(&mut Tree)) {
+        self.0.with_arc_mut(|item| {
+            let local = Arc::get_mut(item).expect("the item is not shared").header_mut();
+            edit(local.tree.as_deref_mut().expect("the item has a tree"));
+        });
+    }
+
+    /// Replaces the header of an item with a tree by one of the same length, and updates the
+    /// tree's totals in the item's bytes.
+    ///
+    /// # Panics
+    /// Panics if the item is shared or has no tree.
+    #[inline]
+    pub(crate) fn replace_header(&mut self, header: &Header, usage: Usage) {
         self.0.with_arc_mut(|item| {
             let item = Arc::get_mut(item).expect("the item is not shared");
             let local = item.header_mut();
             local.usage.set(usage);
             local.deadline = header.deadline;
-            let tree = local.tree.as_deref_mut().expect("the item has a tree");
-            edit(tree);
-            let totals = tree.totals().encode();
+            let totals = local.tree.as_ref().expect("the item has a tree").totals().encode();
             let bytes = item.slice_mut();
             bytes[..header.length].copy_from_slice(header.bytes());
             *bytes.last_chunk_mut().expect("the value is the tree's totals") = totals;
@@ -160,14 +160,6 @@ impl<'a> NewItem<'a> {
         match self {
             NewItem::Small(item) => *item,
             NewItem::Boxed(item) => item.borrowed(),
-        }
-    }
-
-    #[inline]
-    pub(crate) fn into_item(self) -> Item {
-        match self {
-            NewItem::Small(item) => item.to_item(),
-            NewItem::Boxed(item) => item,
         }
     }
 }

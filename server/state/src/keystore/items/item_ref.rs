@@ -55,7 +55,8 @@ impl<'a> ItemRef<'a> {
     }
 
     /// Appends the item to `out` in the checkpoint format.
-    pub fn encode(self, out: &mut Vec<u8>) {
+    #[inline]
+    pub fn encode(self, out: &mut impl BufMut) {
         out.put_u32_le(self.deadline);
         out.put_slice(self.bytes);
     }

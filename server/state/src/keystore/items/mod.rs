@@ -22,8 +22,8 @@ mod usage;
 
 pub(super) use budget::{BYTES_PER_SLOT, Budget, Garbage};
 pub use budget::{Work, WorkShare};
+pub(super) use databases::DatabaseId;
 pub use databases::Databases;
-pub(super) use databases::{DatabaseId, PerDatabase};
 pub(super) use due::Due;
 pub use hash::KeyHasher;
 pub(super) use header::{Header, ItemFields};

@@ -19,7 +19,8 @@ use crate::semantics::Semantics;
 /// The replicated state other than the items and the sessions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Position {
-    /// The index of the last applied entry.
+    /// The index of the last entry that this state includes. On a leader, that entry may not be
+    /// committed yet (see [`Keystore::applied`](crate::keystore::Keystore::applied)).
     pub applied: u64,
     /// The last cas token issued.
     pub cas_counter: u64,

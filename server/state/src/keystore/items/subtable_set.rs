@@ -26,10 +26,6 @@ impl SubtableSet {
         }
     }
 
-    pub(super) fn contains(&self, subtable: usize) -> bool {
-        self.0.get(subtable / 64).is_some_and(|bits| bits & 1 << (subtable % 64) != 0)
-    }
-
     /// Returns the smallest member that is at least `at`.
     pub(super) fn first_from(&self, at: usize) -> Option<usize> {
         let (first, rest) = self.0.get(at / 64..)?.split_first()?;

@@ -43,6 +43,11 @@ impl Sum {
         Sum { items: 1, memory_bytes: item.memory_bytes(), contents: item.content_hash() }
     }
 
+    /// Returns `memory_bytes`, or 0 if memory corruption has made it wrap below zero.
+    pub(crate) fn clamped_memory_bytes(self) -> u64 {
+        self.memory_bytes.cast_signed().max(0).cast_unsigned()
+    }
+
     #[inline]
     pub(crate) fn add(&mut self, other: Sum) {
         self.items = self.items.wrapping_add(other.items);
@@ -84,6 +89,15 @@ struct DatabaseSums {
 
 impl DatabaseSums {
     #[inline]
+    fn add(&mut self, step_ms: u64, sum: Sum) {
+        self.all.add(sum);
+        if step_ms != 0 {
+            self.expiring += sum.items;
+            self.step_total += u128::from(step_ms) * u128::from(sum.items);
+        }
+    }
+
+    #[inline]
     fn subtract(&mut self, step_ms: u64, sum: Sum) {
         self.all.subtract(sum);
         if step_ms != 0 {
@@ -104,15 +118,10 @@ impl Default for Sums {
 impl Sums {
     #[inline]
     pub(crate) fn add(&mut self, db: DatabaseId, due: Due, sum: Sum) {
-        let DatabaseSums { all, expiring, step_total } = self.databases.entry(db);
-        all.add(sum);
-        if due.ms != 0 {
-            *expiring += sum.items;
-            *step_total += u128::from(step_of(due.ms)) * u128::from(sum.items);
-            if self.is_before_frontier(due) {
-                self.add_to_step(db, due, sum);
-                self.trim();
-            }
+        self.databases.entry(db).add(step_of(due.ms), sum);
+        if due.ms != 0 && self.is_before_frontier(due) {
+            self.add_to_step(db, due, sum);
+            self.trim();
         }
     }
 
@@ -213,15 +222,22 @@ impl Sums {
         self.first_ms = first_ms.or(self.frontier.map(|frontier| step_of(frontier.ms)));
     }
 
-    /// Subtracts and returns the sum of the earliest step, if that step has ended by `clock_ms`.
+    /// Subtracts and returns the earliest step and its sum, if that step has ended by `clock_ms`.
     /// The frontier must be [beyond](Sums::frontier_before) that time.
     #[inline]
-    pub(crate) fn expire(&mut self, clock_ms: u64) -> Option<Sum> {
+    pub(crate) fn expire(&mut self, clock_ms: u64) -> Option<((u64, DatabaseId), Sum)> {
         self.first_ms.filter(|step_ms| *step_ms <= clock_ms)?;
         let ((step_ms, db), sum) = self.steps.pop_first()?;
         self.databases.entry(db).subtract(step_ms, sum);
         self.update_first_ms();
-        Some(sum)
+        Some(((step_ms, db), sum))
+    }
+
+    /// Reverses [`Sums::expire`].
+    pub(crate) fn restore_step(&mut self, (step_ms, db): (u64, DatabaseId), sum: Sum) {
+        self.databases.entry(db).add(step_ms, sum);
+        self.steps.insert((step_ms, db), sum);
+        self.update_first_ms();
     }
 
     /// Resets the sums of a database and returns their previous total.

@@ -275,14 +275,6 @@ impl Table {
         *self.scanned.entry(database) = SubtableSet::default();
     }
 
-    /// Returns whether [`Table::next_items_of`] would yield an item with this key, live or not. A
-    /// scan that adds the keys of unapplied writes uses this to avoid listing a key twice.
-    pub(crate) fn is_scanned(&self, db: Db, key: &[u8]) -> bool {
-        let hash = self.hash_in(db, key);
-        self.scanned.get(self.databases.id(db)).is_some_and(|it| it.contains(subtable_of(hash)))
-            && self.get(hash, key).is_some()
-    }
-
     /// Finds the next subtable that may have items, beginning at subtable `at`. Returns the number
     /// of subtables passed, including the one found, and that subtable's items. The caller adds
     /// that number to `at` to continue. Stops at the end of the table.

@@ -1,22 +1,13 @@
 //! Applies entries, ensuring that each write is applied once and that a transaction's effects are
-//! applied only to the state that the leader expected.
+//! applied only to the state from which they were computed.
 //!
-//! The leader runs a transaction on its prediction of the state before the entry (see `lookahead`).
-//! The only thing that it cannot know in advance about an earlier entry is whether its write will
-//! be *skipped*, either as a duplicate or because its session is gone. The state therefore includes
-//! a hash of all skipped entries, and the effects carry the hash that the leader expected as their
-//! *guard*:
+//! A write is *skipped* if it is a duplicate, or if its session is gone. The state includes a hash
+//! of all skipped entries, and effects carry the hash that the leader had when it computed them, as
+//! their *guard*. If the two differ, the effects are *outdated* and are not applied.
 //!
-//! 1. `n` is 4, and entry 7 increments it. The entry is skipped, because its session has just been
-//!    evicted by another one.
-//! 2. Entry 8 holds the effects of a second increment, `n = 6`. Its guard says that nothing was
-//!    skipped, so the entry is *outdated* and is not applied.
-//! 3. The leader runs that transaction again. Entry 9 sets `n = 5`, and its guard includes the skip
-//!    of entry 7.
-//!
-//! **Invariant.** Effects are applied only to exactly the state from which they were computed. Once
-//! an entry is outdated, all later entries that the leader proposed with the same prediction are
-//! outdated as well, so the requests of a batch keep their order.
+//! A leader executes every entry before it runs the next transaction, so its guards always match.
+//! Leaders up to release 1.1.0 predicted the state instead, and their logs can have outdated
+//! entries.
 
 use std::sync::Arc;
 
@@ -28,7 +19,7 @@ use model::transaction::{Edit, Effect, Effects, Reply};
 
 use super::Keystore;
 use crate::command::{Action, Command, HOUSEKEEPING_REPLY, Part, RequestId};
-use crate::keystore::dataset::rules::{EditContext, WriteTarget};
+use crate::keystore::dataset::rules::EditContext;
 use crate::keystore::dataset::{Dataset, Evicted};
 use crate::keystore::feeds::expiries::ExpirySource;
 use crate::keystore::items::{HiddenItems, WorkShare, hash};
@@ -51,7 +42,6 @@ pub enum Applied {
     /// The command was not applied. Whether it was applied earlier is no longer known.
     Forgotten,
     /// The transaction's effects were not applied, because the leader ran it on a different state.
-    /// The transaction may be run again.
     Outdated,
     /// The entry is the last of a *series*, a transaction that is split across several entries.
     /// Call [`Keystore::apply_next_part`] until it returns a different result.
@@ -59,7 +49,7 @@ pub enum Applied {
 }
 
 /// Extends the hash of skipped entries, `skips`, with the entry at `index`.
-pub(crate) fn extend_skips_hash(skips: u64, index: u64, command: &Command<'_>) -> u64 {
+fn extend_skips_hash(skips: u64, index: u64, command: &Command<'_>) -> u64 {
     match Semantics::of(command.version).guards_cover_skips {
         true => hash::chained(&index.to_le_bytes(), skips),
         false => skips,
@@ -124,7 +114,8 @@ impl Keystore {
         if matches!(command.action, Action::Evict { .. }) {
             self.data.budget.spend(1);
         }
-        self.sessions.discount_pause(uncounted_ms(self.clock_ms(), command.stamp()));
+        let pause_ms = uncounted_ms(self.clock_ms(), command.stamp());
+        self.sessions.discount_pause(pause_ms, &mut self.session_undo);
         self.data.apply_stamp(command.stamp());
         self.series.discard_unless_continued(command);
         self.is_begun = true;
@@ -133,7 +124,13 @@ impl Keystore {
     /// Advances past an entry without a command, such as a no-op or a membership change.
     #[inline]
     pub fn advance(&mut self, index: u64) {
-        assert!(index > self.applied(), "entries are applied once, in order");
+        assert!(index > self.executed(), "entries are applied once, in order");
+        let last_recorded = self.data.undo.last_start().map(|start| start.index);
+        assert!(
+            last_recorded.is_none_or(|last| last == self.executed()),
+            "an entry after an uncommitted one must be recorded too"
+        );
+        self.session_undo.recording = last_recorded.map(|_| index);
         self.data.keyspace.position.applied = index;
         self.data.feeds.history.begin(index);
         // Applying the settings discards prepared expiries, so leave it to a later entry then.
@@ -143,7 +140,8 @@ impl Keystore {
         self.data.keyspace.position.alive.hidden = HiddenItems::default();
     }
 
-    /// Performs the second half of [`Keystore::apply`]. `hash` must be the command's
+    /// Performs the second half of [`Keystore::apply`], or applies the next
+    /// [transaction](Command::unbundle) of a bundle. `hash` must be the command's
     /// [`Keystore::first_key_hash`].
     pub fn finish_apply(&mut self, command: &Command<'_>, hash: u64) -> Applied {
         debug_assert_eq!(
@@ -151,9 +149,11 @@ impl Keystore {
             self.first_key_hash(command),
             "stale key hash after a database swap"
         );
-        self.is_begun = false;
+        (self.is_begun, self.has_skipped) = (false, false);
         let index = self.data.keyspace.position.applied;
         let clock_ms = self.clock_ms();
+        let is_bundle = matches!(command.action, Action::Bundle(_));
+        self.data.changes += u64::from(!is_bundle && command.may_change_items());
         let operation = match &command.action {
             Action::Write(operation) | Action::Format0(operation) => operation,
             Action::Effects(effects) => return self.apply_effects(command, effects, hash),
@@ -177,25 +177,21 @@ impl Keystore {
         if let Some(skipped) = self.skip(command) {
             return skipped;
         }
-        if let (Some(id), Operation::OpenSession(_)) = (command.id, operation) {
+        if let Operation::OpenSession(_) = operation {
+            self.session_undo.record_table(&self.sessions);
             // Touch the sending session first, or opening the new session might evict it.
-            self.sessions.touch(id.session, clock_ms, index);
+            if let Some(id) = command.id {
+                self.sessions.touch(id.session, clock_ms, index);
+            }
         }
         let applied = match command.action {
             Action::Format0(_) => self.execute_format0(command.stamp(), operation, hash),
             _ => self.execute(command.stamp(), operation, hash),
         };
         if let (Some(id), Applied::Done(outcome)) = (command.id, applied) {
-            self.sessions.record(id, outcome, clock_ms, index);
+            self.sessions.record_with(id, (outcome, None), clock_ms, index, &mut self.session_undo);
         }
         applied
-    }
-
-    /// Like [`Keystore::finish_apply`], for the next [transaction](Command::unbundle) of a bundle.
-    #[inline]
-    pub fn apply_bundled(&mut self, bundled: &Command<'_>, hash: u64) -> Applied {
-        self.last_skipped = 0;
-        self.finish_apply(bundled, hash)
     }
 
     /// Applies all transactions of a bundle and returns the result of the last one.
@@ -203,7 +199,7 @@ impl Keystore {
     fn apply_bundle(&mut self, command: &Command<'_>) -> Applied {
         command
             .unbundle()
-            .fold(Applied::Internal, |_, it| self.apply_bundled(&it, self.first_key_hash(&it)))
+            .fold(Applied::Internal, |_, it| self.finish_apply(&it, self.first_key_hash(&it)))
     }
 
     /// Returns the result for a write that must be skipped because it is a duplicate or has no
@@ -218,7 +214,7 @@ impl Keystore {
         };
         let position = &mut self.data.keyspace.position;
         position.skips = extend_skips_hash(position.skips, position.applied, command);
-        self.last_skipped = self.applied();
+        self.has_skipped = true;
         Some(skipped)
     }
 
@@ -409,8 +405,9 @@ impl Keystore {
 
     #[inline(always)]
     fn record(&mut self, id: RequestId, outcome: Outcome, body: Option<Body>) {
-        self.sessions.record_with(id, outcome, body, self.clock_ms(), self.applied());
-        self.sessions.limit_bodies(self.data.keyspace.position.semantics());
+        let (clock_ms, index, undo) = (self.clock_ms(), self.executed(), &mut self.session_undo);
+        self.sessions.record_with(id, (outcome, body), clock_ms, index, undo);
+        self.sessions.limit_bodies(self.data.keyspace.position.semantics(), undo);
     }
 
     /// Adds the current entry's part to the series, and starts applying the series if this is its
@@ -457,10 +454,10 @@ impl Keystore {
         self.series.is_applying()
     }
 
-    /// Returns whether the last entry's write was skipped because it was a duplicate or had no
+    /// Returns whether the last write was skipped because it was a duplicate or had no
     /// session.
     pub fn has_skipped(&self) -> bool {
-        self.last_skipped == self.applied()
+        self.has_skipped
     }
 
     /// Returns the reply to the transaction that has just been applied with `outcome`. For a

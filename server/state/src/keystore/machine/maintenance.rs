@@ -12,7 +12,7 @@ use model::item::Db;
 
 use super::Keystore;
 use crate::keystore::dataset::saved_usages::{self, SavedUsages};
-use crate::keystore::dataset::{KeystoreLimits, Reclaimed, Sweeper, Victims};
+use crate::keystore::dataset::{Dataset, KeystoreLimits, Reclaimed, Sweeper, Victims};
 use crate::keystore::feeds::HistoryPolicy;
 use crate::keystore::items::{Budget, SUBTABLES, Work, WorkShare};
 
@@ -65,7 +65,8 @@ impl Keystore {
     /// last call during which the ports were able to fetch messages.
     pub fn age_messages(&mut self, elapsed_ms: u64) {
         if !self.is_half_applied() && !self.is_preparing() {
-            self.data.feeds.ring.age(&self.data.keyspace, elapsed_ms);
+            self.data.feeds.ring.age(elapsed_ms);
+            self.data.drop_delivered_messages();
         }
     }
 
@@ -140,7 +141,9 @@ impl Keystore {
     /// Returns the databases and keys of the hashes with fields that expire by `until_ms`, earliest
     /// first. Examines up to `max_hashes` hashes, and drops the dead ones from the index.
     pub fn hashes_to_prune(&mut self, until_ms: u64, max_hashes: usize) -> Vec<(Db, Bytes)> {
-        self.data.indexes.expiring_fields.keys_due_by(&self.data.keyspace, until_ms, max_hashes)
+        let applied_ms = self.data.undo.applied().map_or(self.clock_ms(), |it| it.clock_ms);
+        let Dataset { keyspace, indexes, .. } = &mut self.data;
+        indexes.expiring_fields.keys_due_by(keyspace, (applied_ms, until_ms), max_hashes)
     }
 
     /// Returns the number of bytes by which the items would exceed the memory limit after growing
@@ -191,7 +194,7 @@ impl Keystore {
     pub fn choose_scripts_to_evict(&mut self) -> Victims {
         let mut keys = Vec::new();
         let bytes = self.data.indexes.script_cache.choose_victims(&mut keys);
-        Victims { up_to: self.applied(), keys, bytes }
+        Victims { up_to: self.executed(), keys, bytes }
     }
 
     /// Frees the memory of removed items, if there are any. Works for about as long as examining

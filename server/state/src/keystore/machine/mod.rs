@@ -1,6 +1,7 @@
 //! The [`Keystore`] type, which combines all other parts. This file creates, freezes and restores
 //! it.
 
+mod ahead;
 pub(super) mod apply;
 mod maintenance;
 mod moves;
@@ -16,12 +17,14 @@ use super::checkpoint::{FrozenKeystore, Program, Restorer, Sections};
 use super::dataset::digest::Digest;
 use super::dataset::eviction::Eviction;
 use super::dataset::series::Series;
+use super::dataset::undo::UndoMismatch;
 use super::dataset::{Dataset, KeystoreLimits};
 use super::indexes::Indexes;
 use super::items::{KeyHasher, Keyspace, Position, Sums, Table};
 use super::program::ProgramState;
-use super::sessions::{ReferringReply, Sessions};
+use super::sessions::{ReferringReply, SessionUndo, Sessions};
 
+pub use ahead::{AppliedTotals, can_undo_effects};
 pub use apply::Applied;
 pub use queries::PostWriteView;
 
@@ -29,11 +32,13 @@ pub use queries::PostWriteView;
 pub struct Keystore {
     pub(super) data: Dataset,
     sessions: Sessions,
+    session_undo: SessionUndo,
+    undo_mismatch: Option<UndoMismatch>,
     series: Series,
     eviction: Eviction,
     program: ProgramState,
-    /// The index of the last entry whose write was skipped since this server started.
-    last_skipped: u64,
+    /// See [`Keystore::has_skipped`].
+    has_skipped: bool,
     /// The most recent reply that refers to an item instead of containing its value. The session
     /// table cannot be relied on for this, because the write may have no session.
     last_referring: Option<Arc<ReferringReply>>,
@@ -89,15 +94,17 @@ impl Keystore {
         data.indexes.removals.scale_to_memory_limit(limits.memory_bytes);
         let mut eviction = Eviction::default();
         eviction.limits = limits;
-        let (sessions, series, program, last_skipped, last_referring, is_begun, random_draws) =
+        let (sessions, series, program, has_skipped, last_referring, is_begun, random_draws) =
             Default::default();
         Keystore {
             data,
             sessions,
+            session_undo: SessionUndo::default(),
+            undo_mismatch: None,
             series,
             eviction,
             program,
-            last_skipped,
+            has_skipped,
             last_referring,
             is_begun,
             random_draws,
@@ -114,7 +121,11 @@ impl Keystore {
 
     /// Takes a snapshot that later writes do not affect. This costs one reference per partition of
     /// the table, not per item.
+    ///
+    /// # Panics
+    /// Panics if the keystore is [ahead](Keystore::is_ahead) or half applied.
     pub fn freeze(&self) -> FrozenKeystore {
+        assert!(!self.is_ahead(), "cannot freeze the changes of uncommitted entries");
         assert!(!self.is_half_applied(), "cannot freeze while a transaction is half applied");
         let sections = Sections {
             sessions: self.sessions.clone(),
@@ -126,6 +137,12 @@ impl Keystore {
             program: self.program.save(),
         };
         FrozenKeystore::new(&self.data, sections)
+    }
+
+    /// Raises the format as an entry with this version would, for tests.
+    #[cfg(any(test, feature = "simulation"))]
+    pub fn raise_format(&mut self, version: u32) {
+        self.data.apply_stamp(model::item::Stamp { version, ..self.stamp() });
     }
 
     /// Replaces the sessions, for tests.
@@ -166,6 +183,7 @@ impl Keystore {
         }
         self.set_default_history_limit(old.history().local_limit_bytes);
         self.data.budget = old.data.budget;
+        self.data.changes = old.applied_totals().changes;
         match std::mem::take(&mut old.program) {
             ProgramState::Running(program) => self.attach_program(program),
             ProgramState::Saved(_) => Ok(()),

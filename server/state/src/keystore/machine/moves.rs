@@ -38,7 +38,8 @@ impl Keystore {
     }
 
     /// Appends [records](model::shards::records) of the export's current round to `out`. Returns
-    /// why it stopped, or `None` if there is no export.
+    /// why it stopped, or `None` if there is no export. The records must not be sent before the
+    /// [executed](Keystore::executed) entries are committed.
     pub fn continue_export(&mut self, out: &mut Vec<u8>) -> Option<ExportStop> {
         let data = &mut self.data;
         Some(data.export.as_mut()?.fill(&data.keyspace, &mut data.sweeper.garbage, out))

@@ -54,8 +54,7 @@ impl Keystore {
     /// Returns the memory of all items: their keys and values, plus an overhead per item. The
     /// result is the same on all replicas that are [settled](Keystore::is_settled).
     pub fn memory_bytes(&self) -> u64 {
-        // After memory corruption, the sum may have wrapped below zero.
-        self.data.keyspace.position.sum.memory_bytes.cast_signed().max(0).cast_unsigned()
+        self.data.keyspace.position.sum.clamped_memory_bytes()
     }
 
     /// Returns the total size of the items that were replaced or removed while a frozen keystore or
@@ -67,11 +66,6 @@ impl Keystore {
     /// Returns the index, the clock and the counters that a checkpoint records.
     pub fn position(&self) -> &Position {
         &self.data.keyspace.position
-    }
-
-    /// Returns the index of the last applied entry.
-    pub fn applied(&self) -> u64 {
-        self.data.keyspace.position.applied
     }
 
     /// Returns the last cas token issued, or 0 if there has been none.
@@ -176,6 +170,14 @@ impl Keystore {
         let flush_ms = self.data.keyspace.position.delayed_flush_ms();
         let next_ms = self.data.indexes.deadlines.next_ms().into_iter().chain(flush_ms).min();
         next_ms.filter(|_| self.data.feeds.has_expiry_events())
+    }
+
+    /// Like [`Keystore::next_expiry_ms`], but includes the expiries that only uncommitted entries
+    /// have reached or prevented.
+    pub fn next_uncommitted_expiry_ms(&self) -> Option<u64> {
+        let applied_ms = self.data.undo.applied().and_then(|applied| applied.next_expiry_ms);
+        let applied_ms = applied_ms.filter(|_| self.data.feeds.has_expiry_events());
+        applied_ms.into_iter().chain(self.next_expiry_ms()).min()
     }
 
     /// Returns the next time at which the sums change, which is the end of an expiry step or a
@@ -305,7 +307,7 @@ pub struct PostWriteView<'a>(pub &'a Keystore);
 
 impl PostWriteView<'_> {
     fn lookup_plain(&self, key: &[u8]) -> Result<ItemRef<'_>, MissReason> {
-        self.0.data.lookup_plain(key, |item| item.index() == self.0.applied())
+        self.0.data.lookup_plain(key, |item| item.index() == self.0.executed())
     }
 }
 

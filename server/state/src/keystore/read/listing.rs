@@ -57,9 +57,10 @@ enum Strategy {
 }
 
 impl Listing {
-    /// Starts a page with the current contents of `keystore`. Until the page is complete, do not
+    /// Starts a page with the applied contents of `keystore`. Until the page is complete, do not
     /// call [`Keystore::index_keys`] or [`Keystore::discard_index`], and do not start another page.
-    pub fn new(keystore: &Keystore, list: List) -> Self {
+    pub fn new(keystore: &mut Keystore, list: List) -> Self {
+        keystore.rewind();
         let strategy = match keystore.is_indexed(&index_key(0, &list.prefix)) {
             true => Strategy::Walk(Walk::new(&list)),
             false => Strategy::Scan(Scan::default()),
@@ -323,7 +324,8 @@ impl ItemListing {
     /// Starts a page of the items as of the last applied entry. Their prefix must be
     /// [indexed](Keystore::is_indexed), and the restrictions of [`Listing::new`](Listing::new)
     /// apply.
-    pub fn new(keystore: &Keystore, list: ListItems) -> Self {
+    pub fn new(keystore: &mut Keystore, list: ListItems) -> Self {
+        keystore.rewind();
         debug_assert!(keystore.is_indexed(&index_key(list.db, &list.prefix)));
         let cursor = Cursor::new(list.db, &list.prefix, list.after.as_deref());
         let frozen = keystore.freeze().without_hiding();

@@ -1,5 +1,8 @@
-//! The view through which a transaction reads the keystore, optionally combined with a leader's
-//! [`Lookahead`], which predicts the effects of the entries that are proposed but not yet applied.
+//! The view through which a transaction reads the keystore.
+//!
+//! On a leader, the keystore may include uncommitted entries. Every method of [`Source`] therefore
+//! notes which of them its result depends on (see [`Keystore::take_dependency`]), unless it reads
+//! only state that such entries cannot change, like the settings.
 //!
 //! The leader also uses the view to prepare the transaction's log entry: to encode its reply, to
 //! estimate how much memory it adds, and to split effects that are too large for one entry.
@@ -19,7 +22,6 @@ use model::transaction::{
     ServerInfo, Size, Source, Spliced, StoredItem, Swap,
 };
 
-use super::lookahead::{Keyed, Lookahead, Unapplied};
 use crate::command::{Fragment, Piece};
 use crate::keystore::dataset::rules::splice_work_bytes;
 use crate::keystore::items::{ItemRef, Keyspace, SUBTABLES, hash, subtable_of};
@@ -37,24 +39,22 @@ const WORK_PER_BYTE: usize = 4;
 /// size.
 const MAX_PARTS_PER_CHANGE: usize = 5;
 
-/// The state that a transaction reads: the keystore, and on a leader optionally the entries that
-/// are not yet applied.
+/// The state that a transaction reads.
 pub struct View<'a> {
-    /// The applied state.
+    /// The state after the last executed entry.
     pub keystore: &'a Keystore,
-    /// The predicted effects of the entries after the applied state.
-    pub lookahead: Option<&'a Lookahead>,
-    /// The current time. With a lookahead, this is the stamp of the next entry. Without one, it has
-    /// no effect on which items are visible.
+    /// The current time.
     pub now: Stamp,
+    /// Whether the transaction may become the next entry, with `now` as its stamp. It then sees no
+    /// item that expires by that time. For a read, `now` has no effect on which items are visible.
+    pub is_next_entry: bool,
     /// A callback that collects facts about the server if a command needs them.
     pub facts: &'a dyn Fn() -> ServerInfo,
 }
 
 impl View<'_> {
     /// Appends the reply of a transaction that ran on this view. The encoded reply may refer to an
-    /// item instead of repeating its value. The entry must therefore have a guard, which ensures
-    /// that it is applied only if the item is as this view predicted.
+    /// item instead of repeating its value.
     #[inline(never)]
     pub fn encode_reply(&self, done: &RunOutput, out: &mut Vec<u8>) {
         let effects = done.effects(None, &[]);
@@ -69,8 +69,7 @@ impl View<'_> {
         done.reply.encode(out);
     }
 
-    /// Appends the reply of a `GET` on this view as a reference to its item. The entry must have a
-    /// guard, which ensures that it is applied only if the item is as this view predicted.
+    /// Appends the reply of a `GET` on this view as a reference to its item.
     #[inline(never)]
     pub fn encode_read(&self, reply: &Reply, (db, key): (u8, &[u8]), out: &mut Vec<u8>) {
         match self.item(db.into(), key) {
@@ -178,21 +177,32 @@ impl View<'_> {
 
     #[inline]
     fn item(&self, db: Db, key: &[u8]) -> Option<ItemRef<'_>> {
-        match self.lookahead {
-            Some(lookahead) => lookahead.get(self.keystore, (db, key), self.now.clock_ms),
-            None => self.keyspace().get(db, key),
+        let data = &self.keystore.data;
+        let hash = data.keyspace.table.hash_in(db, key);
+        // A write waits for all earlier entries anyway.
+        let found = match self.is_next_entry {
+            true => data.keyspace.table.get(hash, key),
+            false => data.look_up_for_read(hash, key),
+        };
+        found.filter(|item| self.is_visible(db, *item))
+    }
+
+    #[inline]
+    fn is_visible(&self, db: Db, item: ItemRef<'_>) -> bool {
+        if !self.is_next_entry {
+            return self.keyspace().is_visible(item);
         }
+        let now_ms = self.now.clock_ms.max(self.keyspace().clock_ms());
+        self.keyspace().is_retained(item)
+            && !(1..=now_ms).contains(&item.deadline_ms())
+            && (!self.is_flush_due(db) || item.view().is_lock())
     }
 
-    /// Returns the item under `key` in the table, whether or not it is alive.
-    fn in_table(&self, db: Db, key: &[u8]) -> Option<ItemRef<'_>> {
-        self.keyspace().table.get_in(db, key)
-    }
-
-    /// Iterates over the keys in `db` that the lookahead has changed.
-    fn changed_keys(&self, db: Db) -> impl Iterator<Item = &[u8]> {
-        let changes = self.lookahead.and_then(|it| it.changes_in(db));
-        changes.into_iter().flat_map(Unapplied::values).map(Keyed::key)
+    /// Returns whether the next entry triggers a delayed flush of `db`, which only locks survive.
+    #[inline]
+    fn is_flush_due(&self, db: Db) -> bool {
+        let flush_at_ms = self.keyspace().position.flush_at_ms;
+        db == 0 && self.is_next_entry && (1..=self.now.clock_ms).contains(&flush_at_ms)
     }
 
     /// Returns the scan cursor of the first subtable. The cursors of the other subtables follow it.
@@ -218,10 +228,8 @@ impl View<'_> {
     /// Like [`Source::was_stored_after`], but only for the database that currently has the number
     /// `db`.
     fn may_have_stored_after(&self, db: Db, key: &[u8], revision: u64) -> bool {
-        let changed = self.lookahead.and_then(|it| it.last_change(db, key));
         let hash = self.keyspace().table.hash_in(db, key);
-        changed.is_some_and(|changed| changed.index > revision)
-            || self.keyspace().table.get(hash, key).is_some_and(|item| item.index() > revision)
+        self.keystore.data.look_up_for_read(hash, key).is_some_and(|item| item.index() > revision)
             || self.keystore.data.indexes.removals.may_have_stored_after(hash, revision)
     }
 }
@@ -232,18 +240,24 @@ impl Source for View<'_> {
     }
 
     fn passed_ms(&self) -> u64 {
-        self.lookahead.map_or(self.keyspace().position.alive.passed_ms(), |_| self.now.clock_ms)
+        match self.is_next_entry {
+            true => self.now.clock_ms,
+            false => self.keyspace().position.alive.passed_ms(),
+        }
     }
 
     fn revision(&self) -> u64 {
         // If the last entry has only begun, this is a read that precedes that entry's write in its
         // batch. The read does not see the write, so report the previous entry.
-        let applied = self.keystore.applied() - u64::from(self.keystore.is_begun);
-        self.lookahead.map_or(applied, Lookahead::through)
+        let last = self.keystore.executed() - u64::from(self.keystore.is_begun);
+        // A read reports no later entry than it has to wait for anyway.
+        let seen = self.keystore.applied().max(self.keystore.data.undo.dependency());
+        if self.is_next_entry { last } else { last.min(seen) }
     }
 
     fn cas_counter(&self) -> u64 {
-        self.lookahead.map_or(self.keystore.cas_counter(), |lookahead| lookahead.cas_counter)
+        self.keystore.depend_on_all();
+        self.keystore.cas_counter()
     }
 
     fn random(&self) -> u64 {
@@ -265,7 +279,7 @@ impl Source for View<'_> {
         let item = self.item(db, key)?;
         item.usage.use_at(self.now.clock_ms, true);
         if db == SCRIPTS_DB {
-            self.keystore.data.indexes.script_cache.touch(key, self.revision() + 1);
+            self.keystore.data.indexes.script_cache.touch(key, self.keystore.executed() + 1);
         }
         Some(self.to_stored(db, item))
     }
@@ -283,53 +297,32 @@ impl Source for View<'_> {
     }
 
     fn locks(&self) -> BTreeSet<Bytes> {
+        self.keystore.depend_on_all();
         let first = self.keyspace().table.databases.id(0);
-        let keys =
-            self.keystore.data.indexes.locks.with_prefix(first, b"").chain(self.changed_keys(0));
+        let keys = self.keystore.data.indexes.locks.with_prefix(first, b"");
         let is_lock = |key: &&[u8]| self.item(0, key).is_some_and(|item| item.view().is_lock());
         keys.filter(is_lock).map(Bytes::copy_from_slice).collect()
     }
 
     fn size(&self, db: Db) -> Size {
-        let Self { keystore, lookahead, now, .. } = *self;
-        let is_flushed = lookahead.is_some_and(|it| it.is_flushed_by(keystore, db, now.clock_ms));
-        let mut size = if is_flushed { Size::default() } else { keystore.size(db) };
-
-        // Correct the applied size for each key that the lookahead has changed, and for each lock
-        // that survives a pending flush: add the predicted item, and subtract the one counted.
-        let mut surviving_locks =
-            if is_flushed && db == 0 { self.locks() } else { BTreeSet::new() };
-        surviving_locks.retain(|key| lookahead.is_some_and(|it| it.last_change(0, key).is_none()));
-        for key in self.changed_keys(db).chain(surviving_locks.iter().map(|key| &key[..])) {
-            let counts = |item: &ItemRef<'_>| {
-                !is_flushed && keystore.data.keyspace.position.alive.is_counted(*item)
-            };
-            for (item, sign) in
-                [(self.item(db, key), 1), (self.in_table(db, key).filter(counts), -1)]
-            {
-                let Some(item) = item else { continue };
-                let add =
-                    |sum: u64, more: u64| sum.saturating_add_signed(sign * more.cast_signed());
-                size.items = add(size.items, 1);
-                size.expiring = add(size.expiring, u64::from(item.deadline_ms() != 0));
-                size.bytes = add(size.bytes, item.memory_bytes());
-            }
+        self.keystore.depend_on_all();
+        if !self.is_flush_due(db) {
+            return self.keystore.size(db);
         }
-        size
+        let locks = self.locks();
+        let bytes = locks.iter().filter_map(|key| self.item(0, key)).map(ItemRef::memory_bytes);
+        Size { items: locks.len() as u64, expiring: locks.len() as u64, bytes: bytes.sum() }
     }
 
     fn high_databases(&self) -> Vec<Db> {
+        self.keystore.depend_on_all();
         let Keyspace { sums, table, .. } = self.keyspace();
-        let applied = sums.in_use().map(|id| table.databases.number(id));
-        let used = applied.chain(self.lookahead.into_iter().flat_map(Lookahead::changed_databases));
+        let used = sums.in_use().map(|id| table.databases.number(id));
         used.filter(|db| (FIRST_HIGH_DB.into()..DATABASES).contains(db)).collect()
     }
 
-    fn unapplied_keys(&self, db: Db) -> usize {
-        self.lookahead.and_then(|it| it.changes_in(db)).map_or(0, Unapplied::len)
-    }
-
     fn scan(&self, db: Db, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
+        self.keystore.depend_on_all();
         let first = self.first_cursor();
         let at =
             cursor.checked_sub(first).filter(|at| *at < SUBTABLES as u64).unwrap_or(0) as usize;
@@ -340,25 +333,10 @@ impl Source for View<'_> {
         let mut examined = 0;
         items.for_each(|item| {
             examined += 1;
-            let item = match self.lookahead {
-                _ if item.database() != database => None,
-                Some(_) => self.item(db, item.key()),
-                None => Some(item).filter(|item| self.keyspace().is_visible(*item)),
-            };
-            if let Some(item) = item {
+            if item.database() == database && self.is_visible(db, item) {
                 visit(item.key(), item.item_type());
             }
         });
-        // Also report keys that exist only in the lookahead, together with the subtable that will
-        // hold them. Otherwise a scan could pass that subtable just before the key's entry is
-        // applied, and miss the key.
-        if let Some(changes) = self.lookahead.and_then(|it| it.changes_in(db)) {
-            let (keys, sorted) = changes.keys_at(at..at + passed);
-            examined += sorted;
-            let new = keys.inspect(|_| examined += 1).filter(|key| !table.is_scanned(db, key));
-            new.filter_map(|key| self.item(db, key))
-                .for_each(|item| visit(item.key(), item.item_type()));
-        }
         (if is_last { 0 } else { first + (at + passed) as u64 }, examined)
     }
 
@@ -384,25 +362,26 @@ impl Source for View<'_> {
     }
 
     fn hashes_with_deadlines(&self, db: Db) -> u64 {
+        self.keystore.depend_on_all();
         let data = &self.keystore.data;
         data.indexes.expiring_fields.count(data.keyspace.table.databases.id(db))
     }
 
     fn facts(&self) -> ServerInfo {
+        self.keystore.depend_on_all();
         (self.facts)()
     }
 
     fn settings(&self) -> Option<&ClusterSettings> {
-        let changed = self.lookahead.and_then(|it| it.settings.as_ref());
-        Some(changed.map_or(&self.keystore.data.settings, |(settings, _)| settings))
+        Some(&self.keystore.data.settings)
     }
 
     fn keyspace_events(&self) -> KeyspaceEvents {
-        let changed = self.lookahead.and_then(|it| it.settings.as_ref());
-        changed.map_or(self.keystore.data.feeds.keyspace_events, |(_, events)| *events)
+        self.keystore.keyspace_events()
     }
 
     fn longest_queues(&self) -> &[QueueMeasurement] {
+        self.keystore.depend_on_all();
         self.keystore.longest_queues()
     }
 

@@ -43,6 +43,7 @@
 mod body;
 #[cfg(test)]
 mod tests;
+mod undo;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -56,6 +57,8 @@ use crate::command::RequestId;
 use crate::semantics::Semantics;
 
 pub(crate) use body::{Body, ReferringReply};
+use undo::Record;
+pub(crate) use undo::SessionUndo;
 
 /// The time after which an unused session expires, in milliseconds of the replicated clock.
 pub const SESSION_TTL_MS: u64 = model::limits::SESSION_TTL.as_millis() as u64;
@@ -179,8 +182,7 @@ impl Sessions {
             // Make space for the new session by removing all expired sessions and, if the table is
             // still full, the least recently used one.
             self.table.retain(|_, slot| !is_stale(slot.session.used_ms, clock_ms));
-            self.replies = self.table.values().map(|slot| slot.session.replies.len()).sum();
-            self.body_bytes = self.table.values().map(|slot| slot.session.body_bytes).sum();
+            self.recount();
             if self.table.len() >= self.limits.sessions {
                 self.remove_oldest_except(session);
             }
@@ -188,6 +190,12 @@ impl Sessions {
         }
         self.touch(session, clock_ms, index);
         true
+    }
+
+    /// Computes the totals from the sessions.
+    fn recount(&mut self) {
+        self.replies = self.table.values().map(|slot| slot.session.replies.len()).sum();
+        self.body_bytes = self.table.values().map(|slot| slot.session.body_bytes).sum();
     }
 
     /// Marks `session` as used by the entry at `index`, if the session exists.
@@ -201,8 +209,9 @@ impl Sessions {
 
     /// Subtracts a pause from the age of all sessions.
     #[inline]
-    pub(crate) fn discount_pause(&mut self, pause_ms: u64) {
+    pub(crate) fn discount_pause(&mut self, pause_ms: u64, undo: &mut SessionUndo) {
         if pause_ms > 0 {
+            undo.record_table(self);
             for slot in self.table.values_mut() {
                 let session = Arc::make_mut(&mut slot.session);
                 session.used_ms = session.used_ms.saturating_add(pause_ms);
@@ -251,7 +260,7 @@ impl Sessions {
 
     /// Records the outcome of a write that was just applied by the entry at `index`.
     pub fn record(&mut self, id: RequestId, outcome: Outcome, clock_ms: u64, index: u64) {
-        self.record_with(id, outcome, None, clock_ms, index);
+        self.record_with(id, (outcome, None), clock_ms, index, &mut SessionUndo::default());
     }
 
     /// Returns the reply of a write whose outcome is [`Outcome::Replied`], unless the reply has
@@ -265,14 +274,23 @@ impl Sessions {
     pub(super) fn record_with(
         &mut self,
         id: RequestId,
-        outcome: Outcome,
-        body: Option<Body>,
+        (outcome, body): (Outcome, Option<Body>),
         clock_ms: u64,
         index: u64,
+        undo: &mut SessionUndo,
     ) {
         let Some(slot) = self.table.get_mut(&id.session) else { return };
-        slot.used_index = index;
+        let used_index = std::mem::replace(&mut slot.used_index, index);
         let session = Arc::make_mut(&mut slot.session);
+        let Session { used_ms, done_below, .. } = *session;
+        let sequence = id.sequence;
+        undo.record(|| Record::Added {
+            session: id.session,
+            sequence,
+            used_index,
+            used_ms,
+            done_below,
+        });
         if session.should_update_used_ms(clock_ms) {
             session.used_ms = clock_ms;
         }
@@ -280,28 +298,30 @@ impl Sessions {
         let bytes_before = session.body_bytes;
         session.insert(id.sequence, outcome, body);
         // Always keep the write's own outcome, because it may be needed again.
-        session.forget_below(id.done_below.min(id.sequence));
+        session.forget_below(id.session, id.done_below.min(id.sequence), undo);
 
         // Enforce the limit per session by dropping the outcomes with the lowest numbers.
         if session.replies.len() > MAX_REPLIES {
             let (lowest, _) = session.replies[session.replies.len() - MAX_REPLIES];
-            session.forget_below(lowest);
+            session.forget_below(id.session, lowest, undo);
         }
 
         // Update the totals, and enforce the limit of the table by evicting other sessions.
         self.replies = self.replies - before + session.replies.len();
         self.body_bytes = self.body_bytes - bytes_before + session.body_bytes;
         while self.replies > self.limits.replies && self.table.len() > 1 {
+            undo.record_table(self);
             self.remove_oldest_except(id.session);
         }
     }
 
     /// Keeps the transaction replies within the budget of the format.
     #[inline]
-    pub(super) fn limit_bodies(&mut self, semantics: Semantics) {
+    pub(super) fn limit_bodies(&mut self, semantics: Semantics, undo: &mut SessionUndo) {
         let format_limit = if semantics.has_large_replies { usize::MAX } else { SMALL_REPLY_BYTES };
         let budget = self.limits.reply_bytes.min(format_limit);
         if self.body_bytes > budget {
+            undo.record_table(self);
             self.drop_bodies(budget);
         }
     }
@@ -316,7 +336,9 @@ impl Sessions {
         let target_bytes = budget - budget / 8;
         for slot in slots {
             while self.body_bytes > target_bytes && slot.session.body_bytes > 0 {
-                self.body_bytes -= Arc::make_mut(&mut slot.session).drop_first_body();
+                self.body_bytes -= Arc::make_mut(&mut slot.session)
+                    .take_first_body()
+                    .map_or(0, |(_, body)| REPLY_OVERHEAD_BYTES + body.len());
             }
         }
     }
@@ -444,24 +466,27 @@ impl Session {
         Some(&self.bodies[at].1)
     }
 
-    /// Drops the reply with the lowest sequence number and returns the memory freed.
-    fn drop_first_body(&mut self) -> usize {
-        let bytes = self.bodies.pop_front().map_or(0, |(_, it)| REPLY_OVERHEAD_BYTES + it.len());
-        self.body_bytes -= bytes;
-        bytes
+    /// Removes and returns the reply with the lowest sequence number.
+    fn take_first_body(&mut self) -> Option<(u64, Body)> {
+        let first = self.bodies.pop_front()?;
+        self.body_bytes -= REPLY_OVERHEAD_BYTES + first.1.len();
+        Some(first)
     }
 
-    /// Drops the outcomes and replies of the writes before `sequence`.
-    fn forget_below(&mut self, sequence: u64) {
+    /// Drops the outcomes and replies of the writes before `sequence`. `session` is this session's
+    /// id.
+    fn forget_below(&mut self, session: u64, sequence: u64, undo: &mut SessionUndo) {
         if sequence <= self.done_below {
             return;
         }
         self.done_below = sequence;
-        while self.replies.front().is_some_and(|(lowest, _)| *lowest < sequence) {
-            self.replies.pop_front();
+        while let Some(row) = self.replies.pop_front_if(|(lowest, _)| *lowest < sequence) {
+            undo.record(|| Record::Outcome { session, row });
         }
-        while self.bodies.front().is_some_and(|(lowest, _)| *lowest < sequence) {
-            self.drop_first_body();
+        while self.bodies.front().is_some_and(|(lowest, _)| *lowest < sequence)
+            && let Some(row) = self.take_first_body()
+        {
+            undo.record(|| Record::Body { session, row });
         }
     }
 

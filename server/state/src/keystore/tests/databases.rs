@@ -59,7 +59,7 @@ fn value<'a>(keystore: &'a Keystore, db: Db, key: &[u8]) -> Option<&'a [u8]> {
 }
 
 fn view(keystore: &Keystore) -> View<'_> {
-    View { keystore, lookahead: None, now: NOW, facts: &ServerInfo::default }
+    View { keystore, is_next_entry: false, now: NOW, facts: &ServerInfo::default }
 }
 
 #[test]

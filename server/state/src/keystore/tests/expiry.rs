@@ -4,7 +4,6 @@ use model::response::{ItemSource, MissReason};
 
 use super::prefixes::{delete_prefix, flush};
 use super::*;
-use crate::keystore::dataset::rules::WriteTarget;
 use crate::keystore::items::HashedKey;
 
 #[test]

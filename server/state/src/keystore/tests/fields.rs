@@ -19,7 +19,7 @@ pub(super) fn run(keystore: &mut Keystore, line: &str) -> Reply {
         Transaction::new(builder.body(ReplyShape::Exec, 0), ReplyEncoding::Packed, 100);
     let clock_ms = keystore.clock_ms().max(NOW_MS);
     let now = Stamp { clock_ms, offset_ms: 0, version: model::version::NEWEST };
-    let view = View { keystore, lookahead: None, now, facts: &ServerInfo::default };
+    let view = View { keystore, is_next_entry: false, now, facts: &ServerInfo::default };
     let done = transaction.unwrap().run(&view, &mut NoScripts, Budget::TURN);
     let effects = Action::Effects(done.effects(None, Reply::ENCODED_OK));
     keystore.apply(keystore.applied() + 1, &Command::new(now, None, effects));

@@ -1,7 +1,7 @@
 //! Tests of the encoding of items in memory and in checkpoints.
 
 use super::*;
-use crate::keystore::items::{ItemRef, Usage, UsageCell};
+use crate::keystore::items::{Item, ItemRef, Usage, UsageCell};
 
 /// Yields the numbers on both sides of each boundary at which the encoded length changes.
 fn numbers() -> impl Iterator<Item = u64> {
@@ -45,7 +45,7 @@ fn all_item_fields_round_trip() {
             let head = ItemFields { item, database: DatabaseId(0), index };
             let whole = ItemView { value: b"value", ..item };
 
-            let mut owned = scratch.write(&head, b"lue", Usage::UNKNOWN).into_item();
+            let mut owned = scratch.write(&head, b"lue", Usage::UNKNOWN).borrowed().to_item();
             let built = owned.borrowed();
             assert_eq!((built.view(), built.index(), built.key()), (whole, index, key));
             assert_eq!(built.deadline_ms(), deadline_ms);
@@ -99,7 +99,7 @@ fn a_small_item_has_a_short_header() {
     };
     let head = ItemFields { item, database: DatabaseId(0), index: (1 << 40) - 1 };
     assert_eq!(
-        Item::build(&mut Scratch::default(), &head).borrowed().encoded_bytes(),
+        Scratch::default().write(&head, b"", Usage::UNKNOWN).borrowed().encoded_bytes(),
         4 + 12 + 116
     );
 }

@@ -2,7 +2,6 @@
 
 mod bursts;
 mod databases;
-mod deferred;
 mod eviction;
 mod expiry;
 mod fields;
@@ -11,7 +10,6 @@ mod items;
 mod listing;
 mod locks;
 mod longest;
-mod lookahead;
 mod marks;
 mod prefixes;
 mod restart;
@@ -20,6 +18,7 @@ mod spread;
 mod strings;
 mod table;
 mod trees;
+mod undo;
 mod write_count;
 
 use std::collections::BTreeMap;
@@ -31,11 +30,10 @@ use model::operation::{
 };
 use proptest::prelude::*;
 
-use super::items::Item;
 use super::sessions::Sessions;
 use super::*;
 use crate::command::{Action, Command, RequestId};
-use crate::keystore::items::{DatabaseId, ItemFields, Scratch};
+use crate::keystore::items::{DatabaseId, ItemFields, Scratch, Usage};
 use restart::there_and_back;
 
 type Twin = BTreeMap<Vec<u8>, (u32, u64, u64, Vec<u8>)>;
@@ -160,7 +158,7 @@ impl Model {
             let item =
                 ItemView { key, flags, cas, deadline_ms, marks, value, ..ItemView::default() };
             let head = ItemFields { item, database: DatabaseId(0), index: self.stored_at[key] };
-            Item::build(&mut Scratch::default(), &head).borrowed().content_hash()
+            Scratch::default().write(&head, b"", Usage::UNKNOWN).borrowed().content_hash()
         };
         self.items.iter().map(hash).fold(0, u64::wrapping_add)
     }

@@ -56,7 +56,7 @@ fn random_write<'a>(draw: usize, text: &'a str, token: u64, twin: &mut Vec<u8>) 
 }
 
 #[test]
-fn replicas_the_lookahead_and_watchers_see_the_same_bytes() {
+fn replicas_and_watchers_see_the_same_bytes() {
     let mut detached = 0;
     for seed in 0..8 {
         let mut replicas = [keystore(), keystore()];
@@ -71,17 +71,19 @@ fn replicas_the_lookahead_and_watchers_see_the_same_bytes() {
             let entry = match random_write(draw, &text, leader.get(b"s").unwrap().cas, &mut twin) {
                 Write::Memcached(operation) => Command::write(NOW, None, operation),
                 Write::Redis(line) => {
-                    done = run(&view(leader, None), &line);
+                    done = run(&view(leader), &line);
                     command(&done)
                 }
             };
-            let mut lookahead = Lookahead::default();
-            lookahead.follow(leader, u64::MAX);
-            lookahead.push(leader, Some(&entry));
-            let foreseen = view(leader, Some(&lookahead)).get(0, b"s");
+            let before = view(leader).get(0, b"s").map(|it| it.string().full_slice().into_owned());
+            assert!(leader.try_run_ahead(Some(&entry)));
+            leader.apply(step + 2, &entry);
+            leader.rewind();
+            let undone = leader.get(b"s").map(|it| it.string().full_slice().into_owned());
+            assert!(undone == before, "{seed} {step}");
             leader.apply(step + 2, &entry);
             restarted.apply(step + 2, &entry);
-            assert!(foreseen == view(leader, None).get(0, b"s"), "{seed} {step}");
+            assert!(view(restarted).get(0, b"s") == view(leader).get(0, b"s"), "{seed} {step}");
             assert!(restarted.get(b"s").unwrap().string().equals(&twin), "{seed} {step}");
             let expires = leader.get(b"s").is_some_and(|item| item.deadline_ms != 0);
             assert_eq!(leader.memory_bytes(), item_bytes(1 + twin.len(), expires));

@@ -115,9 +115,10 @@ fn a_flushed_item_that_is_overwritten_in_its_place_is_scanned_again() {
     let key = &KEYS[0];
     put(&mut table, key, &[1; 5000]);
     table.skip_in_scans(DatabaseId(0));
-    assert!(!table.is_scanned(0, key));
+    let scanned = |table: &Table| table.next_items_of(DatabaseId(0), 0).1.count();
+    assert_eq!(scanned(&table), 0);
     assert!(table.boxed_mut(table.locate(table.hash(key), key).unwrap(), DatabaseId(0)).is_some());
-    assert!(table.is_scanned(0, key));
+    assert_eq!(scanned(&table), 1);
 }
 
 #[test]

@@ -1,7 +1,5 @@
-//! Applies the effects of collection commands, and checks that the keystore, its lookahead, its
-//! history and its checkpoints agree.
-
-use std::collections::VecDeque;
+//! Applies the effects of collection commands, and checks that the keystore, its history and
+//! its checkpoints agree.
 
 use collections::Entries;
 use model::item::{Event, EventKind, Events, ItemType};
@@ -30,8 +28,8 @@ impl Interpreter for NoScripts {
     }
 }
 
-pub(super) fn view<'a>(keystore: &'a Keystore, lookahead: Option<&'a Lookahead>) -> View<'a> {
-    View { keystore, lookahead, now: NOW, facts: &ServerInfo::default }
+pub(super) fn view(keystore: &Keystore) -> View<'_> {
+    View { keystore, is_next_entry: false, now: NOW, facts: &ServerInfo::default }
 }
 
 /// Runs commands separated by `; ` as one `MULTI` transaction.
@@ -52,7 +50,7 @@ pub(super) fn command(done: &RunOutput) -> Command<'_> {
 
 /// Runs and applies `line`. Returns the encoded length of its changes.
 pub(super) fn apply(keystore: &mut Keystore, line: &str) -> usize {
-    let done = run(&view(keystore, None), line);
+    let done = run(&view(keystore), line);
     keystore.apply(keystore.applied() + 1, &command(&done));
     done.effects(None, &[]).changes.len()
 }
@@ -104,24 +102,16 @@ pub(super) fn watching(prefix: &'static str) -> EventsPoll {
 }
 
 #[test]
-fn replicas_and_the_lookahead_agree_through_restarts() {
+fn replicas_agree_through_restarts() {
     let mut leader = keystore();
     let mut twin = keystore();
-    let mut lookahead = Lookahead::default();
-    let mut proposed = VecDeque::new();
     let mut frozen = Vec::new();
     for number in 0..1500 {
-        lookahead.follow(&leader, u64::MAX);
-        let done = run(&view(&leader, Some(&lookahead)), &random_line(number));
-        lookahead.push(&leader, Some(&command(&done)));
+        let done = run(&view(&leader), &random_line(number));
+        leader.apply(number + 1, &command(&done));
         twin.apply(number + 1, &command(&done));
         for item in twin.freeze().items() {
-            let foreseen = view(&leader, Some(&lookahead)).get(0, item.key);
-            assert_eq!(foreseen, view(&twin, None).get(0, item.key), "{number}");
-        }
-        proposed.push_back(done);
-        for done in proposed.drain(..proposed.len().saturating_sub(number as usize % 7)) {
-            leader.apply(leader.applied() + 1, &command(&done));
+            assert_eq!(view(&leader).get(0, item.key), view(&twin).get(0, item.key), "{number}");
         }
         if number % 70 == 0 {
             assert_eq!(leader.digest(), twin.digest(), "{number}");
@@ -154,7 +144,7 @@ fn hash_events_carry_the_fields_as_of_their_revision() {
             let all = format!("hgetall {}", str::from_utf8(event.key).unwrap());
             let pair = |(name, value)| (Reply::bulk(name), Reply::bulk(value));
             let fields = Reply::Map(Entries(event.value).pairs().map(pair).collect());
-            assert_eq!(run(&view(&keystore, None), &all).reply, Reply::Array(vec![fields]));
+            assert_eq!(run(&view(&keystore), &all).reply, Reply::Array(vec![fields]));
         }
         expected.extend(new);
         keystore.sweep(usize::MAX);
@@ -265,26 +255,6 @@ fn the_sweep_counts_the_versions_that_it_keeps() {
     while keystore.needs_sweep() {
         keystore.sweep(usize::MAX);
         assert_eq!(keystore.end_turn().overdraft, 0);
-    }
-}
-
-#[test]
-fn the_lookahead_of_a_busy_key_does_not_become_a_second_copy() {
-    let mut keystore = keystore();
-    let mut lookahead = Lookahead::default();
-    apply(&mut keystore, &repeated("rpush l", 20_000, |n| format!("{n:0>1000}")));
-    let mut proposed = VecDeque::new();
-    for number in 0..10_000 {
-        lookahead.follow(&keystore, u64::MAX);
-        for done in proposed.iter().skip((lookahead.through() - keystore.applied()) as usize) {
-            lookahead.push(&keystore, Some(&command(done)));
-        }
-        let line = format!("lset l {} x", 2 * number);
-        proposed.push_back(run(&view(&keystore, Some(&lookahead)), &line));
-        if proposed.len() > 3 {
-            keystore.apply(keystore.applied() + 1, &command(&proposed.pop_front().unwrap()));
-        }
-        assert!(lookahead.bytes() < 5 << 20, "{number}");
     }
 }
 

@@ -243,8 +243,12 @@ impl Loader {
         let keystore = ReplayedState::empty().keystore;
         let reading = &mut snapshot;
         let read = move || {
-            let empty =
-                View { keystore: &keystore, lookahead: None, now, facts: &ServerInfo::default };
+            let empty = View {
+                keystore: &keystore,
+                is_next_entry: false,
+                now,
+                facts: &ServerInfo::default,
+            };
             let content =
                 SnapshotPart::read(reading, &empty, is_aof).map_err(|why| anyhow!(why))?;
             Ok(Part { end: reading.position(), is_last: content.is_last, content })
@@ -400,7 +404,8 @@ impl Loader {
     /// data would differ from Redis's.
     fn execute(&mut self, transaction: &Transaction) -> anyhow::Result<()> {
         let keystore = &self.loaded.state.keystore;
-        let view = View { keystore, lookahead: None, now: self.now, facts: &ServerInfo::default };
+        let view =
+            View { keystore, is_next_entry: false, now: self.now, facts: &ServerInfo::default };
         let done = transaction.run(&view, &mut self.scripts, Budget::UNLIMITED);
         self.scripts.take_cpu_time();
         if let Reply::Error(why) = &done.reply {

@@ -33,6 +33,7 @@ use crate::clock::true_ms;
 use crate::history::{
     Action, History, Key, Moment, Op, OpId, Outcome, Reply, Seen, Write, key_in, key_of,
 };
+use crate::undo::STAYS_AT_LEADER;
 
 /// An applied entry, and the time of its first application.
 #[derive(Clone, Debug)]
@@ -403,6 +404,15 @@ impl Replay<'_> {
             // A write with an unknown outcome may take effect after later ones.
             let was_unknown = self.history.reported_unknown.contains(&(number as OpId));
             if op.outcome != Outcome::Unknown && !was_unknown {
+                if op.ret.is_some() && place.is_some_and(|it| it > LogPoint::of(op.applied_at_ret))
+                {
+                    let what = format!(
+                        "{} after entry {}",
+                        describe(number as OpId, op),
+                        op.applied_at_ret
+                    );
+                    return Err(Violation::new(STAYS_AT_LEADER, what));
+                }
                 batch.1.raise(place, number);
             }
             self.places[number] = self.places[number].or(place);

@@ -30,6 +30,7 @@ use model::shards::{ImportStage, Layout, Transfer};
 use raft::Time;
 use state::keystore::KeystoreLimits;
 
+use super::cluster::Cluster;
 use super::disk::Checkpoint;
 use super::form::{Operator, Progress};
 use super::network::{Network, STEP_MS};
@@ -192,6 +193,7 @@ impl Scene {
                 self.form(self.network.may_lose_data)?;
                 if is_idle(self) {
                     self.queue.is_stopping = false;
+                    self.network.clusters.iter_mut().for_each(Cluster::rewind);
                     let shards = self.shards.map(|it| &self.network.clusters[it]);
                     return invariants::check_at_rest(&shards);
                 }

@@ -194,7 +194,7 @@ fn check_gained_slots(
         ));
     }
     let view =
-        View { keystore, lookahead: None, now: keystore.stamp(), facts: &ServerInfo::default };
+        View { keystore, is_next_entry: false, now: keystore.stamp(), facts: &ServerInfo::default };
     let first_ms =
         keystore.first_field_deadline_ms().map(|it| keystore.stamp().deadline_in_unix_ms(it));
     let is_unindexed = |(it, _): &&(Summary, u64)| {

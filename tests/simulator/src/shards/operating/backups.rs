@@ -29,7 +29,7 @@ struct Run {
 
 impl Backups {
     /// Backs up a single shard.
-    pub(super) fn take(&mut self, cluster: &Cluster) {
+    pub(super) fn take(&mut self, cluster: &mut Cluster) {
         if cluster.is_current() {
             self.newest.insert(cluster.number, cluster.backup());
         }
@@ -53,8 +53,8 @@ impl Backups {
         });
         let network = &mut deployment.network;
         let id = run.remaining.swap_remove(network.rng.below(run.remaining.len() as u64) as usize);
-        let cluster = directory.get(&id).map(|number| &network.clusters[*number]);
-        let is_shard = |it: &&Cluster| it.layout().is_some_and(Layout::is_established);
+        let cluster = directory.get(&id).map(|number| &mut network.clusters[*number]);
+        let is_shard = |it: &&mut Cluster| it.layout().is_some_and(Layout::is_established);
         let Some(cluster) = cluster.filter(|it| it.is_current()).filter(is_shard) else {
             return Ok(());
         };

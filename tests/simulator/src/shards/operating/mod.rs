@@ -34,6 +34,7 @@ use model::shards::balance::Goal;
 use model::shards::{ImportStage, Layout, ShardId, Transfer};
 use raft::Time;
 
+use super::cluster::Cluster;
 use super::form::Progress;
 use super::links::Cut;
 use super::network::{Network, STEP_MS};
@@ -118,6 +119,7 @@ impl Scene {
         self.await_that("every request gets a reply", |scene| scene.clients.are_finished())?;
         self.await_that("the leaders finish or undo every move", Scene::is_idle)?;
 
+        self.deployment.network.clusters.iter_mut().for_each(Cluster::rewind);
         let Deployment { network, ledger, .. } = &self.deployment;
         let shards = Vec::from_iter(self.deployment.shards().map(|it| &network.clusters[it]));
         invariants::check_at_rest(&shards)?;
@@ -271,7 +273,7 @@ impl Scene {
         let network = &mut self.deployment.network;
         let now_us = network.now.mono_us;
         if network.rng.chance(100) {
-            self.backups.take(&network.clusters[number]);
+            self.backups.take(&mut network.clusters[number]);
         }
         if network.rng.chance(15) {
             network.strike(number);

@@ -145,9 +145,11 @@ impl Cluster {
         }
     }
 
-    /// Creates `count` servers with server 1 as the leader.
+    /// Creates `count` servers with server 1 as the leader. They have the newest format already, so
+    /// that the first write is no barrier.
     pub(super) fn led(count: u64) -> Self {
         let mut cluster = Cluster::new(count);
+        (1..=count).for_each(|id| cluster.driver(id).keystore_mut().raise_format(NEWEST));
         cluster.elect(1);
         cluster
     }

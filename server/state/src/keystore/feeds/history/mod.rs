@@ -17,6 +17,7 @@
 
 mod gaps;
 mod retention;
+mod staged;
 mod versions;
 
 use std::collections::VecDeque;
@@ -33,6 +34,7 @@ use model::transaction::HistorySummary;
 
 use crate::keystore::items::{Garbage, Position, Table};
 use retention::Retention;
+use staged::{Staged, Step};
 use versions::Versions;
 
 pub use gaps::Gap;
@@ -75,6 +77,7 @@ pub struct History {
     pub(crate) local_limit_bytes: u64,
     retention: Retention,
     pub(crate) versions: Versions,
+    pub(crate) staged: Staged,
     /// Whether the cluster's format version supports deferred events (see `versions.rs`).
     pub(crate) defers_hashes: bool,
     /// The maximum size of a value in an event, for hashes and strings that are stored as trees.
@@ -175,7 +178,10 @@ impl History {
     /// Starts the entry at `index`, to which subsequent events belong.
     #[inline]
     pub(crate) fn begin(&mut self, index: u64) {
-        self.next = EventId { revision: self.revision_of(index), number: 0 };
+        match self.staged.is_on {
+            true => self.staged.revision = self.revision_of(index),
+            false => self.next = EventId { revision: self.revision_of(index), number: 0 },
+        }
         self.versions.added_bytes = 0;
     }
 
@@ -185,9 +191,12 @@ impl History {
         index.wrapping_add(self.offset)
     }
 
-    /// Assigns the next id to `event` and appends it.
+    /// Assigns the next id to `event` and appends it, once its entry is committed.
     #[inline(always)]
     pub(crate) fn push(&mut self, event: Event<'_>) {
+        if self.staged.is_on {
+            return self.staged.add(Step::Push, event);
+        }
         if self.limit_bytes == 0 || self.next <= self.oldest {
             return self.record_lost_event();
         }
@@ -203,6 +212,9 @@ impl History {
     /// Notes that an event of the current entry was not recorded, which makes everything up to the
     /// end of that entry unreadable.
     pub(crate) fn record_lost_event(&mut self) {
+        if self.staged.is_on {
+            return self.staged.add(Step::LoseEvent, Event::default());
+        }
         if self.bytes() > 0 {
             (self.sealed, self.open) = Default::default();
         }
@@ -270,7 +282,10 @@ impl History {
 
     /// Ends the current burst, so that later events of the same entry form a new one.
     pub(crate) fn end_burst(&mut self) {
-        self.burst_from = self.next;
+        match self.staged.is_on {
+            true => self.staged.add(Step::EndBurst, Event::default()),
+            false => self.burst_from = self.next,
+        }
     }
 
     /// Applies the cluster's settings.

@@ -110,6 +110,17 @@ impl Versions {
         0
     }
 
+    /// Removes the version with this token, if there is one.
+    pub(crate) fn remove(&mut self, token: u64) {
+        let key = token.to_be_bytes();
+        if let Some(tree) = self.shared.remove(&key) {
+            self.shared_bytes -= tree.totals().bytes;
+        } else if let Ok((at, _)) = self.copied.search(&key) {
+            let splice = Splice { at, removed: 1, inserted: b"" };
+            self.copied.apply(splice, &mut DetachedNodes::default());
+        }
+    }
+
     /// Returns the position in `copied` at which to insert `key`, or `None` if it already has a
     /// version.
     fn insertion_rank(&self, key: Key) -> Option<usize> {
