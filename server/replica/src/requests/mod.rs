@@ -13,7 +13,7 @@
 //! | `transactions` | runs commands and scripts, on the event loop or on a thread |
 //! | `reads` | batches that wait for a read index, and the replies to reads |
 //! | `polls` | parked long polls of watches, blocking commands and subscribers |
-//! | `writes` | admission, proposals, and the replies to applied entries |
+//! | `writes` | admission, proposals, the execution of entries, and their replies |
 //! | `moves` | gives slots to another shard, and holds requests for slots that are arriving |
 //! | `driver` | owns these components, and calls them in order |
 //!
@@ -28,7 +28,7 @@
 //!    batch for the log-file, and requests to forward.
 //! 3. The loop sends the messages and hands the batch to the log-file. The disk and the network
 //!    then work concurrently with the next step.
-//! 4. [`Driver::apply`] applies committed entries and answers the requests that waited for them.
+//! 4. [`Driver::apply`] applies committed entries and sends the replies that waited for them.
 //! 5. The turn repeats from step 2 while [`Driver::wants_poll`] returns true.
 //! 6. [`Driver::end_turn`] renews the budgets for transactions and background work.
 //! 7. [`Driver::poll_timeout`] returns the deadline for the next turn.
@@ -47,9 +47,12 @@
 //! A *mandate* names the leader's term and voters. A load balancer that sends reads under a mandate
 //! confirms with the followers itself that the mandate still holds.
 //!
-//! **Reads in a batch with writes** are answered between the writes, as those are applied. They
+//! **Reads in a batch with writes** are answered between the writes, as those are executed. They
 //! need no heartbeat round, because committing an entry that was proposed after the read arrived
 //! also proves leadership.
+//!
+//! **A leader executes its entries before they are committed** (`writes/engine.rs`). A reply that
+//! depends on such an entry waits for its commit (`writes/proposals.rs`, `reads/held.rs`).
 //!
 //! **Time.** Writes, and reads of items that are about to expire, need the cluster time
 //! (`local/time`, `reads/expiry.rs`).

@@ -26,9 +26,8 @@ fn failures(tally: &Tally) -> Vec<String> {
 fn a_few_dozen_seeds_break_no_rule() {
     let tally = hunt(Options::of_seed(1), 36);
     assert_eq!(failures(&tally), Vec::<String>::new());
-    let Counts { applied, repeated, outdated, partial_changes, aborted, series, .. } =
-        tally.transactions;
-    let reached = [applied, repeated, outdated, partial_changes, aborted, series];
+    let Counts { applied, repeated, partial_changes, aborted, series, .. } = tally.transactions;
+    let reached = [applied, repeated, partial_changes, aborted, series];
     assert!(!reached.contains(&0), "the runs miss a case: {:?}", tally.transactions);
     let Counts { trees, moved_trees, chunked, continued, tree_series, .. } = tally.transactions;
     let reached = [trees, moved_trees, chunked, continued, tree_series];

@@ -175,6 +175,7 @@ fn memory(draft: &mut Draft<'_>, facts: &ServerInfo) -> String {
         ("mem_fragmentation_ratio", &fragmentation),
         ("mem_fragmentation_bytes", &breakdown.uncounted_bytes),
         ("mem_clients_normal", &upkeep.client_buffer_bytes),
+        ("mem_undo_log", &upkeep.undo_bytes),
         ("mem_allocator", &ALLOCATOR),
         ("active_defrag_running", &u8::from(upkeep.defragmenting_ms.is_some())),
         ("lazyfree_pending_objects", &upkeep.dead_items),

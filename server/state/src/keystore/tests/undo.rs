@@ -417,3 +417,18 @@ fn clock_advances_in_steps_when_many_items_expire() {
     }
     assert!(keystore.executed() > keystore.applied() + 2 && keystore.try_run_ahead(Some(&later)));
 }
+
+/// A leader of release 1.1 computed its effects from a prediction, and could be wrong about which
+/// earlier writes are skipped. The guard shows that.
+#[test]
+fn effects_with_a_wrong_guard_are_not_applied() {
+    let mut keystore = leader();
+    let done = run(&view(&keystore), "incr a");
+    let skips = keystore.position().skips;
+    for (index, guard) in [(1, !skips), (2, skips)] {
+        let effects = done.effects(Some(guard), Reply::ENCODED_OK);
+        let applied = keystore.apply(index, &Command::new(NOW, None, Action::Effects(effects)));
+        assert_eq!(applied == Applied::Outdated, guard != skips);
+        assert_eq!(keystore.get_in(0, b"a").is_some(), guard == skips);
+    }
+}
