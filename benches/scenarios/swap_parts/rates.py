@@ -26,6 +26,7 @@ LIMITER = """local count = redis.call('INCR', KEYS[1])
 if count == 1 then redis.call('PEXPIRE', KEYS[1], 60000) end
 return count"""
 SET = ["SET", "key:__rand_int__", "v" * 100]
+SET_HOT = ["SET", "hot", "v" * 100]
 GET = ["GET", "key:__rand_int__"]
 ZADD = ["ZADD", "ranks", "__rand_int__", "member:__rand_int__"]
 LIMIT = ["EVALSHA", hashlib.sha1(LIMITER.encode()).hexdigest(), "1", "rate:__rand_int__"]
@@ -50,16 +51,16 @@ def requests(words: list[str], connections: int, pipeline: int = 1) -> Load:
     return lambda at, count: {"": send(words, connections, pipeline, at, count)["rps"]}
 
 
-def mixed(at: Address, count: int) -> Figures:
+def mixed(write: list[str], read: list[str], at: Address, count: int) -> Figures:
     """Ten connections write, while forty read for as long."""
     with ThreadPoolExecutor(1) as pool:
-        writing = pool.submit(send, SET, 10, 1, at, count)
-        reads = [send(GET, 40, 1, at, count)]
+        writing = pool.submit(send, write, 10, 1, at, count)
+        reads = [send(read, 40, 1, at, count)]
         while not writing.done():
-            reads.append(send(GET, 40, 1, at, count))
-    writes, read = writing.result(), reads[(len(reads) - 1) // 2]
-    figures = {"": writes["rps"], ": GET": read["rps"]}
-    for name, found in {"SET": writes, "GET": read}.items():
+            reads.append(send(read, 40, 1, at, count))
+    writes, middle = writing.result(), reads[(len(reads) - 1) // 2]
+    figures = {"": writes["rps"], ": GET": middle["rps"]}
+    for name, found in {"SET": writes, "GET": middle}.items():
         figures |= {f": {name}, {it} in ms": found[f"{it}_latency_ms"] for it in ["p50", "p99"]}
     return figures
 
@@ -81,7 +82,9 @@ LOADS: dict[str, tuple[Load, int]] = {
     "GET, pipeline 16": (requests(GET, 50, 16), 80_000),
     "a rate limiter's script": (requests(LIMIT, 50), 4000),
     "ZADD, pipeline 16": (requests(ZADD, 50, 16), 20_000),
-    "SET beside GET": (mixed, 1000),
+    "SET beside GET": (partial(mixed, SET, GET), 1000),
+    "SET of one key beside GET of that key": (partial(mixed, SET_HOT, ["GET", "hot"]), 1000),
+    "SET of one key beside GET of others": (partial(mixed, SET_HOT, GET), 1000),
     "jobs of Sidekiq": (partial(jobs, "sidekiq"), 500),
     "jobs of BullMQ": (partial(jobs, "bullmq"), 1000),
 }
