@@ -80,9 +80,9 @@ impl CollectionType for Hash {
             _ => None,
         });
         let Some(fields) = fields.collect::<Option<Vec<_>>>() else { return false };
-        if self.entries.is_empty() && hashed::are_distinct(fields.iter().map(|it| it.0)) {
-            self.fill(&fields);
-        } else if !fields.into_iter().all(|(field, value)| self.insert(field, value)) {
+        if !self.try_fill(&fields)
+            && !fields.into_iter().all(|(field, value)| self.insert(field, value))
+        {
             return false;
         }
         for element in elements {
@@ -104,6 +104,17 @@ impl CollectionType for Hash {
 }
 
 impl Hash {
+    /// Adds all `fields` in one pass, and returns `true`, if the hash is empty and their names are
+    /// distinct.
+    pub fn try_fill(&mut self, fields: &[(&[u8], &[u8])]) -> bool {
+        let can_fill =
+            self.entries.is_empty() && hashed::are_distinct(fields.iter().map(|it| it.0));
+        if can_fill {
+            self.fill(fields);
+        }
+        can_fill
+    }
+
     /// Returns the number of fields that have not expired.
     pub fn len(&self) -> usize {
         self.ranks().len() - self.expired_count()

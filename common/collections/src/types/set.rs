@@ -56,11 +56,7 @@ impl CollectionType for Set {
 
     fn add_elements(&mut self, elements: &[Element<'_>]) -> bool {
         let Some(members) = Element::members(elements) else { return false };
-        if !self.is_empty() || !hashed::are_distinct(members.iter().copied()) {
-            return members.into_iter().all(|member| self.insert(member));
-        }
-        *self = Set::from_distinct(members);
-        true
+        self.try_fill(&members) || members.into_iter().all(|member| self.insert(member))
     }
 
     fn decode_entry(entry: Entry<'_>) -> Option<Element<'_>> {
@@ -84,6 +80,16 @@ impl Set {
             entries.replace_with_sorted_tree(&tree_entries(&members));
         }
         Set::of(entries)
+    }
+
+    /// Adds all `members` in one pass, and returns `true`, if the set is empty and they are
+    /// distinct.
+    pub fn try_fill(&mut self, members: &[&[u8]]) -> bool {
+        let can_fill = self.is_empty() && hashed::are_distinct(members.iter().copied());
+        if can_fill {
+            *self = Set::from_distinct(members.to_vec());
+        }
+        can_fill
     }
 
     /// Returns whether the packed entries of a set are in the integer form.

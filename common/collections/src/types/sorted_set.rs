@@ -88,11 +88,8 @@ impl CollectionType for SortedSet {
             _ => None,
         });
         let Some(members) = members.collect::<Option<Vec<_>>>() else { return false };
-        if !self.is_empty() || !hashed::are_distinct(members.iter().map(|it| it.0)) {
-            return members.into_iter().all(|(member, score)| self.insert(member, score).is_none());
-        }
-        *self = SortedSet::from_members(members);
-        true
+        self.try_fill(&members)
+            || members.into_iter().all(|(member, score)| self.insert(member, score).is_none())
     }
 
     fn decode_entry(entry: Entry<'_>) -> Option<Element<'_>> {
@@ -117,6 +114,16 @@ impl SortedSet {
             entries.replace_with_sorted_tree(&tree_entries(&members));
         }
         SortedSet { entries }
+    }
+
+    /// Adds all `members` in one pass, and returns `true`, if the set is empty and they are
+    /// distinct.
+    pub fn try_fill(&mut self, members: &[Scored<'_>]) -> bool {
+        let can_fill = self.is_empty() && hashed::are_distinct(members.iter().map(|it| it.0));
+        if can_fill {
+            *self = SortedSet::from_members(members.to_vec());
+        }
+        can_fill
     }
 
     /// Estimates the cost of one member in [`SortedSet::from_members`], as the number of bytes that

@@ -18,6 +18,14 @@ use super::reply::{Reply, WRONG_TYPE};
 use crate::item::ItemType;
 use crate::settings::Class;
 
+/// The number of elements from which building a new collection in one pass is faster than adding
+/// them one by one.
+const MIN_FILL_ELEMENTS: usize = 4;
+
+/// The cost of one element in such a pass, as the number of bytes that could be copied in the same
+/// time.
+const BYTES_PER_FILLED_ELEMENT: usize = 512;
+
 /// A working copy of a collection. Changes reach the draft only when the collection is saved.
 #[derive(Debug)]
 pub struct OpenCollection<T> {
@@ -43,6 +51,11 @@ impl<T: CollectionType> OpenCollection<T> {
     /// Returns whether the key existed when the collection was opened.
     pub fn exists(&self) -> bool {
         self.metadata.is_some()
+    }
+
+    /// Returns whether `count` elements should be added in one pass, because the collection is new.
+    pub fn prefers_fill(&self, count: usize) -> bool {
+        !self.exists() && count >= MIN_FILL_ELEMENTS
     }
 }
 
@@ -78,6 +91,14 @@ impl Draft<'_> {
         key: &Bytes,
     ) -> Result<OpenCollection<T>, Reply> {
         OpenCollection::from_item(key, self.read(key), self.passed_ms())
+    }
+
+    /// Charges the budget for building a collection from `args` in one pass.
+    ///
+    /// # Errors
+    /// Fails as [`Draft::step`] does.
+    pub fn spend_on_fill(&mut self, args: &[Bytes]) -> Result<(), Reply> {
+        self.spend(args.iter().map(|arg| BYTES_PER_FILLED_ELEMENT + arg.len()).sum())
     }
 
     /// Stores a collection if it has changed, keeping its expiry time. A collection that has become

@@ -85,7 +85,12 @@ fn set_fields(draft: &mut Draft<'_>, args: &[Bytes], name: &str) -> Result<usize
     let mut hash = open(draft, &args[1])?;
     draft.check_elements(&args[2..])?;
     let mut added = 0;
-    for [field, value] in pairs {
+    if hash.prefers_fill(pairs.len()) {
+        draft.spend_on_fill(&args[2..])?;
+        let fields = Vec::from_iter(pairs.iter().map(|[field, value]| (&field[..], &value[..])));
+        added = if hash.try_fill(&fields) { fields.len() } else { 0 };
+    }
+    for [field, value] in &pairs[added..] {
         draft.spend(hash.lookup_cost())?;
         added += usize::from(hash.insert(field, value));
     }

@@ -61,12 +61,19 @@ fn set_reply<'a>(
 
 fn sadd(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut set = draft.open::<Set>(&args[1])?;
+    let members = &args[2..];
+    draft.check_elements(members)?;
+    if set.prefers_fill(members.len()) {
+        draft.spend_on_fill(members)?;
+        if set.try_fill(&Vec::from_iter(members.iter().map(|member| &member[..]))) {
+            return draft.save_and_notify("sadd", set).map(|()| Reply::count(members.len()));
+        }
+    }
     // Start a new set in the compact form for integers.
     if set.is_empty() {
         set.use_integers();
     }
-    draft.check_elements(&args[2..])?;
-    change_each(draft, set, &args[2..], Set::insert, "sadd")
+    change_each(draft, set, members, Set::insert, "sadd")
 }
 
 fn srem(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {

@@ -74,6 +74,32 @@ fn small_set_order_matches_redis() {
 }
 
 #[test]
+fn new_key_gets_the_same_elements_in_one_command_as_in_many() {
+    let commands = [
+        ("sadd", "#", "smembers"),
+        ("sadd", "m#", "smembers"),
+        ("hset", "f# v#", "hgetall"),
+        ("zadd", "-0 m#", "zscan"),
+        ("zadd", "# m#", "zscan"),
+    ];
+    for (add, template, read) in commands {
+        // The second modulus repeats elements.
+        for (count, modulus) in [4, 128, 129, 512, 513].into_iter().flat_map(|n| [(n, n), (n, 3)]) {
+            let mut store = Store::new();
+            let element = |n: usize| template.replace('#', &(n * 7 % modulus).to_string());
+            let elements = Vec::from_iter((0..count).map(element));
+            store.play(&format!("{add} all {} -> {modulus}", elements.join(" ")));
+            for element in &elements {
+                store.ask(&format!("{add} one {element}"));
+            }
+            let cursor = if read == "zscan" { " 0 count 1000" } else { "" };
+            let [all, one] = ["all", "one"].map(|key| store.ask(&format!("{read} {key}{cursor}")));
+            assert_eq!(all, one, "{add} of {count} times {template}");
+        }
+    }
+}
+
+#[test]
 fn sscan_returns_every_member_present_throughout() {
     let mut store = Store::new();
     store.ask(&format!("sadd s {}", numbers(0..2000, " ")));

@@ -78,6 +78,15 @@ impl AddOptions {
         members: &[Scored<'_>],
     ) -> CommandResult {
         let mut set = draft.open::<SortedSet>(key)?;
+        if set.prefers_fill(members.len()) && !self.only_existing {
+            for (member, _) in members {
+                draft.check_elements(&[member])?;
+                draft.spend(SortedSet::build_cost(member))?;
+            }
+            if set.try_fill(members) {
+                return draft.save_and_notify("zadd", set).map(|()| Reply::count(members.len()));
+            }
+        }
         let mut count = 0;
         let mut last = None;
         for &(member, given) in members {
