@@ -38,7 +38,7 @@ pub enum Contents {
     /// All entries in one buffer, which is copied on every change.
     Packed(Bytes),
     /// A B+tree, together with a journal of its changes.
-    Tree(Journaled),
+    Tree(Box<Journaled>),
 }
 
 impl Default for Contents {
@@ -62,7 +62,7 @@ impl Collection {
     /// item's tree if it has one, and its packed `value` otherwise.
     pub fn from_item(value: &[u8], tree: Option<&Tree>) -> Self {
         Collection::from(match tree {
-            Some(tree) => Contents::Tree(Journaled::new(tree.clone(), None)),
+            Some(tree) => Contents::Tree(Box::new(Journaled::new(tree.clone(), None))),
             None => Contents::Packed(Bytes::copy_from_slice(value)),
         })
     }
@@ -215,7 +215,7 @@ impl Collection {
     fn replace_with_tree(&mut self, tree: Tree) {
         self.len = tree.len();
         self.work_bytes += 64 + 2 * tree.totals().bytes;
-        self.contents = Contents::Tree(Journaled::new(tree, None));
+        self.contents = Contents::Tree(Box::new(Journaled::new(tree, None)));
     }
 }
 

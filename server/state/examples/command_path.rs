@@ -9,10 +9,11 @@
 //!
 //! The first command fills the keystores, and the second is measured. In a command, `#` expands to
 //! a counter, `%` to a tenth of the counter, and `?` to a random number below the first count. `; `
-//! joins commands as in a `MULTI`.
+//! joins commands as in a `MULTI`. At the end, the leader fills its undo log with the second command,
+//! and undoes it.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use model::item::Stamp;
 use model::transaction::{
@@ -165,4 +166,13 @@ fn main() {
     servers.measure(&transactions);
     let ns = (read_number("schedstat", "") - begun_ns) / requests as f64;
     println!("{bytes:.1} resident bytes per element, {ns:.0} ns of the processor per request");
+
+    let mut count = 0;
+    while servers.keystores[0].has_undo_space() {
+        servers.propose(&one(elements + requests + count));
+        count += 1;
+    }
+    let begun = Instant::now();
+    servers.keystores[0].rewind();
+    println!("{:.1?} to undo a full undo log, which had {count} more requests", begun.elapsed());
 }

@@ -69,15 +69,14 @@ pub(super) fn splice(
     }
 
     // Otherwise the splice stays within one child.
-    let (split_off, has_shrunk) = change_child(branch, at, |child| {
-        let old_width = width(child);
-        let split_off = splice(child, ranks.start - before..ranks.end - before, inserted, remains);
-        (split_off, width(child) < old_width)
-    });
+    let old_width = width(&branch.slice[at]);
+    let ranks = ranks.start - before..ranks.end - before;
+    let split_off = change_child(branch, at, |child| splice(child, ranks, inserted, remains));
 
     // Rebuild this branch only if the child has split, or has shrunk enough to merge with a
     // neighbor.
     let children = &branch.slice;
+    let has_shrunk = width(&children[at]) < old_width;
     let may_merge = || can_merge(children, at) || (at > 0 && can_merge(children, at - 1));
     if !split_off.is_empty() || (has_shrunk && may_merge()) {
         return regroup(node, |children| insert_and_merge(children, at, split_off));
@@ -88,7 +87,7 @@ pub(super) fn splice(
 }
 
 /// Modifies one child of a branch, copying the branch first if it is shared.
-#[inline]
+#[inline(always)]
 fn change_child<T>(branch: &mut Branch, at: usize, change: impl FnOnce(&mut Node) -> T) -> T {
     if !branch.with_arc(Arc::is_unique) {
         prefetch_ref_counts(&branch.slice);
@@ -173,6 +172,7 @@ fn insert_and_merge(children: &mut Vec<Node>, changed: usize, split_off: Vec<Nod
 
 /// Replaces the entries at `ranks` in a leaf. If the result does not fit into one leaf, returns the
 /// additional leaves, which belong directly after `node`.
+#[inline(never)]
 fn splice_leaf(node: &mut Node, ranks: Range<usize>, new: &Inserted<'_>) -> Vec<Node> {
     let NodeView::Entries(packed) = node.view() else { unreachable!("the caller passes a leaf") };
     let used = packed.len();
@@ -189,18 +189,21 @@ fn splice_leaf(node: &mut Node, ranks: Range<usize>, new: &Inserted<'_>) -> Vec<
         leaf::prefetch(back.0);
         back.split_off(ranks.start)
     };
-    let removed = back.split_off(ranks.len());
+    let removed = if ranks.is_empty() { &[] } else { back.split_off(ranks.len()) };
     let mut parts = match (front, removed, back.0) {
         // The entries fit into one leaf both before and after the change, so edit that leaf.
         _ if used.max(used - removed.len() + inserted.len()) <= FULL_BYTES => {
-            let old = front.len()..front.len() + removed.len();
+            let old_start = front.len();
+            let old = old_start..old_start + removed.len();
             node.totals = node.totals.minus(Totals::of(removed)).plus(Totals::of(inserted));
             let Body::Leaf(leaf, stride) = &mut node.body else {
                 unreachable!("a large entry exceeds FULL_BYTES")
             };
             *stride = stride.filter(|old| inserted.is_empty() || stride_of(inserted) == Some(*old));
             leaf::replace(leaf, used, old, inserted);
-            node.first = first_prefix(leaf);
+            if old_start == 0 {
+                node.first = first_prefix(leaf);
+            }
             return Vec::new();
         }
         // Lists and streams grow at their ends. Adding new leaves there keeps the existing leaves
@@ -233,10 +236,11 @@ pub(super) fn group(nodes: Vec<Node>) -> Vec<Node> {
 }
 
 /// Returns a leaf's size in bytes, or a branch's number of children.
+#[inline]
 fn width(node: &Node) -> usize {
-    match node.view() {
-        NodeView::Entries(packed) => packed.len(),
-        NodeView::Children(children) => children.len(),
+    match &node.body {
+        Body::Leaf(..) | Body::Large(_) => node.totals.bytes,
+        Body::Branch(branch) => branch.slice.len(),
     }
 }
 

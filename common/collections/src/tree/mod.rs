@@ -142,14 +142,10 @@ impl Tree {
     /// in bounds.
     pub fn pieces_of(&self, mut ranks: std::ops::Range<usize>) -> impl Iterator<Item = &[u8]> {
         std::iter::from_fn(move || {
-            let (packed, leaf) =
-                self.root.as_ref().filter(|_| !ranks.is_empty())?.leaf_at(ranks.start);
-            let mut rest = Entries(packed);
-            if ranks.start > leaf.start {
-                rest.split_off(ranks.start - leaf.start);
-            }
-            let piece = if ranks.end < leaf.end { rest.split_off(ranks.len()) } else { rest.0 };
-            ranks.start = leaf.end;
+            let root = self.root.as_ref().filter(|_| !ranks.is_empty())?;
+            let (mut rest, count) = root.entries_from(ranks.start);
+            let piece = if ranks.len() < count { rest.split_off(ranks.len()) } else { rest.0 };
+            ranks.start += count;
             Some(piece)
         })
     }
@@ -172,26 +168,28 @@ impl Tree {
         let start = splice.at.min(self.len());
         let ranks = start..start.saturating_add(splice.removed).min(self.len());
         // `split_off(usize::MAX)` takes all complete entries, and leaves out a truncated one.
-        let inserted = &Inserted { packed: Entries(splice.inserted).split_off(usize::MAX), owner };
-        match self.root.take() {
-            Some(mut root) if ranks.len() < root.totals.len => {
+        let packed = match splice.inserted {
+            [] => splice.inserted,
+            bytes => Entries(bytes).split_off(usize::MAX),
+        };
+        let inserted = &Inserted { packed, owner };
+        match &mut self.root {
+            Some(root) if ranks.len() < root.totals.len => {
                 // If the root overflows, `split_off` receives the new siblings that follow it.
-                let mut split_off = edit::splice(&mut root, ranks, inserted, remains);
+                let split_off = edit::splice(root, ranks, inserted, remains);
 
                 // Remove levels that are left with a single child.
                 while let NodeView::Children([only]) = root.view() {
-                    root = only.clone();
+                    *root = only.clone();
                 }
-                if split_off.is_empty() {
-                    self.root = Some(root);
-                } else {
-                    split_off.insert(0, root);
-                    *self = Tree::from_nodes(split_off);
+                if !split_off.is_empty() {
+                    let nodes = self.root.take().into_iter().chain(split_off);
+                    *self = Tree::from_nodes(nodes.collect());
                 }
             }
             // The tree is empty, or the splice replaces all of its entries.
             root => {
-                remains.nodes.extend(root);
+                remains.nodes.extend(root.take());
                 *self = Tree::from_nodes(inserted.leaves());
             }
         }

@@ -47,6 +47,7 @@ pub struct RunOutput {
     pub observed_revision: bool,
     /// Whether the transaction has called `TIME`.
     observed_time: bool,
+    changes_settings: bool,
     /// The databases that the transaction empties.
     flushes: OwnedFlushes,
     /// The encoded changes to individual items.
@@ -68,6 +69,7 @@ impl RunOutput {
             needs_memory: false,
             observed_revision: false,
             observed_time: false,
+            changes_settings: false,
             flushes: OwnedFlushes::default(),
             changes: Vec::new(),
             deferred: DeferredTrees::default(),
@@ -103,6 +105,18 @@ impl RunOutput {
         !self.flushes.view().is_empty() || !self.changes.is_empty()
     }
 
+    /// Returns whether the transaction flushes or swaps databases, or changes a setting.
+    #[inline]
+    pub fn changes_more_than_items(&self) -> bool {
+        self.changes_settings || self.effects(None, &[]).flushes_or_swaps()
+    }
+
+    /// Returns the buffer of the changes, for [`Transaction::run_in`].
+    #[inline]
+    pub fn into_buffer(self) -> Vec<u8> {
+        self.changes
+    }
+
     /// Returns whether the transaction ran to completion and needs no log entry. A transaction that
     /// has called `TIME` does need an entry. The entry records that time, so that no later
     /// transaction can see an earlier one.
@@ -128,7 +142,20 @@ impl Transaction {
         interpreter: &mut dyn Interpreter,
         budget: Budget,
     ) -> RunOutput {
-        self.run_with(source, interpreter, budget, false)
+        self.run_in(Vec::new(), source, interpreter, budget)
+    }
+
+    /// Like [`Transaction::run`], but reuses the allocation of `buffer` for the changes.
+    #[inline]
+    pub fn run_in(
+        &self,
+        mut buffer: Vec<u8>,
+        source: &dyn Source,
+        interpreter: &mut dyn Interpreter,
+        budget: Budget,
+    ) -> RunOutput {
+        buffer.clear();
+        self.run_with(buffer, source, interpreter, budget, false)
     }
 
     /// Runs the transaction again after the memory limit has rejected its effects. This time a
@@ -141,7 +168,7 @@ impl Transaction {
         interpreter: &mut dyn Interpreter,
         budget: Budget,
     ) -> RunOutput {
-        let mut done = self.run_with(source, interpreter, budget, true);
+        let mut done = self.run_with(Vec::new(), source, interpreter, budget, true);
         if done.needs_memory {
             done.abort(OUT_OF_MEMORY);
         }
@@ -151,6 +178,7 @@ impl Transaction {
     /// Runs the transaction. `is_full` is set if the memory limit has rejected an earlier run.
     fn run_with(
         &self,
+        changes: Vec<u8>,
         source: &dyn Source,
         interpreter: &mut dyn Interpreter,
         budget: Budget,
@@ -175,7 +203,6 @@ impl Transaction {
         let (keys_read, hits) = draft.reads;
         let work_bytes = draft.work_bytes();
         let flushes = OwnedFlushes::default();
-        let changes = Vec::new();
         let needs_memory = draft.needs_memory;
         let misrouted = draft.take_misrouted();
         let is_misrouted = misrouted.is_some();
@@ -196,6 +223,7 @@ impl Transaction {
             needs_memory,
             observed_revision: draft.learned.revision.get() || tracked != Tracked::Nothing,
             observed_time: draft.learned.time,
+            changes_settings: draft.changed_settings.is_some(),
             flushes,
             changes,
             deferred: DeferredTrees::default(),

@@ -247,8 +247,7 @@ impl Replica {
         &self.driver
     }
 
-    /// Returns the driver mutably, so that tests can issue orders without sending messages.
-    #[cfg(any(test, feature = "simulation"))]
+    /// Returns the driver mutably, which [freezing](Driver::freeze) the keystore requires.
     pub fn driver_mut(&mut self) -> &mut Driver {
         &mut self.driver
     }

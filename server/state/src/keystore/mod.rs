@@ -53,7 +53,7 @@ pub use feeds::{Excerpt, Gap, History, HistoryPolicy, Ring};
 pub use indexes::{common_prefix, index_key};
 pub use items::{Databases, GROUPS, ItemLiveness, KeyHasher, Position, Sum, Work, WorkShare};
 pub use machine::prefetch::ItemPrefetch;
-pub use machine::{Applied, AppliedTotals, Keystore, PostWriteView, can_undo_effects};
+pub use machine::{Applied, AppliedTotals, Keystore, PostWriteView};
 pub use model::item::ItemView;
 pub use model::limits::{ITEM_OVERHEAD_BYTES, item_bytes};
 pub use model::response::PREFETCH_KEYS;

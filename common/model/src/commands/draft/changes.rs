@@ -51,7 +51,7 @@ impl Item {
     pub fn from_collection(item_type: ItemType, collection: Collection) -> Item {
         match collection.into_contents() {
             Contents::Packed(packed) => Item::new(item_type, packed),
-            Contents::Tree(tree) => Item { tree: Some(Box::new(tree)), ..Item::new(item_type, "") },
+            Contents::Tree(tree) => Item { tree: Some(tree), ..Item::new(item_type, "") },
         }
     }
 
@@ -63,7 +63,7 @@ impl Item {
 
     /// Converts an item that is not a string into its collection.
     pub fn into_collection(self) -> Collection {
-        self.tree.map_or(Contents::Packed(self.value), |tree| Contents::Tree(*tree)).into()
+        self.tree.map_or(Contents::Packed(self.value), Contents::Tree).into()
     }
 
     /// Returns the field deadlines if the item is a hash with expiring fields.

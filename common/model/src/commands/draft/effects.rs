@@ -55,7 +55,7 @@ use collections::Splices;
 use super::flushes::Flushes;
 use super::hunks::{Hunk, Hunks};
 use super::numbering::Swap;
-use crate::item::{Db, ItemType, put_db, take_db};
+use crate::item::{DATABASES, Db, ItemType, put_db, take_db};
 use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
 use crate::message::Audience;
 use crate::operation::put_fields;
@@ -283,6 +283,13 @@ impl<'a> Effects<'a> {
 }
 
 impl<'a> Effect<'a> {
+    /// Returns whether this change completes a new value for a client's item.
+    #[inline]
+    pub fn stores_item(&self) -> bool {
+        self.db < DATABASES
+            && matches!(self.edit, Edit::Put(_) | Edit::Splice(Spliced { is_last: true, .. }))
+    }
+
     /// Appends the encoded change to `out`.
     pub fn encode(&self, out: &mut impl BufMut) {
         out.put_u8(match self.edit {

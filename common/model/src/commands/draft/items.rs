@@ -72,7 +72,7 @@ pub struct Draft<'a> {
     /// The published messages, changed settings and [imported items](Draft::push_effect), encoded
     /// as effects.
     pub(super) messages: Vec<u8>,
-    pub(super) changed_settings: Option<Box<ClusterSettings>>,
+    pub(crate) changed_settings: Option<Box<ClusterSettings>>,
     pub(super) events: KeyspaceEvents,
     /// The number of CAS tokens that the transaction has assigned.
     pub(super) tokens: u32,
@@ -510,7 +510,7 @@ impl<'a> Draft<'a> {
         let renumbered = self.numbering.0.is_some().then(|| self.encode_swap(out));
         let mut deferred = DeferredTrees::default();
         encoder.encode(&self.changed, &mut deferred, out);
-        if out.is_empty() {
+        if out.is_empty() && self.messages.len() > out.capacity() {
             std::mem::swap(out, &mut self.messages);
         } else if !self.messages.is_empty() {
             out.extend_from_slice(&self.messages);
@@ -577,7 +577,7 @@ impl<'a> Draft<'a> {
         let own_ms = stored.field_deadlines().map_or(stored.deadline_ms, FieldDeadlines::item_ms);
         let StoredItem { item_type, value, tree, flags, .. } = stored;
         // Journal the edits to a tree, so that only they need to be logged.
-        let tree = tree.map(|tree| Box::new(Journaled::new(*tree, Some((self.db, key.clone())))));
+        let tree = tree.map(|tree| Box::new(Journaled::new(tree, Some((self.db, key.clone())))));
         Item { item_type, value, tree, flags, expires_ms: self.last_ms_before(own_ms) }
     }
 }

@@ -31,7 +31,7 @@ pub struct StoredItem {
     /// The bytes of a string, or the packed entries of a collection. Unused if `tree` is set.
     pub value: Bytes,
     /// The entries of a large collection, or the chunks of a string.
-    pub tree: Option<Box<Tree>>,
+    pub tree: Option<Tree>,
     /// The opaque flags that memcached clients store with the item.
     pub flags: u32,
     /// When the item expires, on the replicated clock; 0 for never.
@@ -45,13 +45,13 @@ pub struct StoredItem {
 impl StoredItem {
     /// Returns the contents of a string item.
     pub fn string(&self) -> StringView<'_> {
-        StringView::from_item(&self.value, self.tree.as_deref())
+        StringView::from_item(&self.value, self.tree.as_ref())
     }
 
     /// Returns the field deadlines if the item is a hash with expiring fields.
     #[inline]
     pub fn field_deadlines(&self) -> Option<FieldDeadlines<'_>> {
-        FieldDeadlines::of(self.tree.as_deref().filter(|_| self.item_type == ItemType::Hash)?)
+        FieldDeadlines::of(self.tree.as_ref().filter(|_| self.item_type == ItemType::Hash)?)
     }
 }
 

@@ -132,7 +132,7 @@ fn field_expiry_matches_reference_model() {
 fn packed_hash_omits_field_deadlines() {
     let mut store = Store::new();
     store.play("hset h field value; hexpire h 10 fields 1 field -> [1, [1]]");
-    let hash = Hash::of(Collection::from_item(b"", stored(&store, "h").tree.as_deref()));
+    let hash = Hash::of(Collection::from_item(b"", stored(&store, "h").tree.as_ref()));
     assert_eq!(hash.to_packed(), b"\x05field\x05value");
     assert!((11..=12).contains(&hash.packed_bytes()));
 }

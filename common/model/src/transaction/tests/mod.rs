@@ -123,7 +123,7 @@ impl Store {
                     StoredItem {
                         item_type: spliced.item_type,
                         value: tree.totals().encode().to_vec().into(),
-                        tree: Some(Box::new(tree)),
+                        tree: Some(tree),
                         flags: spliced.flags,
                         deadline_ms: spliced.deadline_ms,
                         cas: last_token + u64::from(spliced.token),
@@ -187,7 +187,7 @@ impl Store {
 /// Returns the tree that an item provides as the base for splices.
 fn tree_of(item: &StoredItem) -> Tree {
     assert!(item.tree.is_some() || item.item_type == ItemType::String);
-    item.tree.as_deref().cloned().unwrap_or_else(|| Chunks::build_tree(&item.value))
+    item.tree.clone().unwrap_or_else(|| Chunks::build_tree(&item.value))
 }
 
 impl Source for Store {

@@ -53,6 +53,9 @@ impl Default for Thresholds {
     }
 }
 
+/// The largest buffer that is kept for the changes of the next write.
+const MAX_SPARE_BYTES: usize = 64 * 1024;
+
 /// The script interpreter, and the budgets and threads of transactions.
 #[derive(Default)]
 pub(super) struct Executor {
@@ -63,6 +66,8 @@ pub(super) struct Executor {
     pub(super) tasks: Vec<Task>,
     /// The number of tasks whose result has not arrived yet, including abandoned ones.
     pub(super) running: usize,
+    /// The buffer for the changes of the next write.
+    spare_changes: Vec<u8>,
 }
 
 impl Executor {
@@ -75,14 +80,24 @@ impl Executor {
         now: Stamp,
         is_next_entry: bool,
     ) -> RunOutput {
-        let Executor { scripts, pacing, thresholds, .. } = self;
+        let Executor { scripts, pacing, thresholds, spare_changes, .. } = self;
+        let buffer = if is_next_entry { std::mem::take(spare_changes) } else { Vec::new() };
         let keystore = &local.keystore;
         let facts = &|| facts(local);
         let view = View { keystore, is_next_entry, now, facts };
-        let done = transaction.run(&view, scripts, thresholds.turn);
+        let done = transaction.run_in(buffer, &view, scripts, thresholds.turn);
         let script_time = transaction.needs().interpreter.then(|| scripts.take_cpu_time());
         pacing.charge(done.work_bytes, script_time);
         done
+    }
+
+    /// Keeps the buffer of a write's result for the next write, unless it is large.
+    #[inline]
+    pub(super) fn recycle(&mut self, done: RunOutput) {
+        let buffer = done.into_buffer();
+        if buffer.capacity() <= MAX_SPARE_BYTES {
+            self.spare_changes = buffer;
+        }
     }
 
     /// Like [`Executor::run`], for [`Transaction::run_after_oom`].

@@ -8,7 +8,7 @@ use model::item::Stamp;
 use model::request::Request;
 use model::response::Response;
 use model::transaction::{
-    Budget, DeferredTrees, Edit, Effects, Reply, RunOutput, ServerInfo, Spliced, Transaction,
+    Budget, DeferredTrees, Effect, Effects, Reply, RunOutput, ServerInfo, Transaction,
 };
 use protocol::{Protocol, Replies};
 use script::Scripts;
@@ -102,7 +102,7 @@ impl Task {
             let deferred = std::mem::take(&mut done.deferred);
             let effects = done.effects(self.guard, &reply);
             ran.growth = view.growth_by(&effects);
-            ran.stored = stored_by(&effects);
+            ran.stored = effects.iter().filter(Effect::stores_item).count();
             ran.entries = self.entries(&view, effects, deferred);
         }
         let request = Request::Transaction(self.transaction);
@@ -168,18 +168,6 @@ impl Task {
 #[inline]
 pub(crate) fn is_large_read(done: &RunOutput) -> bool {
     !done.has_effects() && done.reply.bytes() > MAX_LOGGED_BYTES
-}
-
-/// Returns the number of items that `effects` store.
-#[inline]
-pub(crate) fn stored_by(effects: &Effects<'_>) -> usize {
-    effects
-        .iter()
-        .filter(|effect| effect.db < model::item::DATABASES)
-        .filter(|effect| {
-            matches!(effect.edit, Edit::Put(_) | Edit::Splice(Spliced { is_last: true, .. }))
-        })
-        .count()
 }
 
 /// Encodes `command` as the payload of a log entry.

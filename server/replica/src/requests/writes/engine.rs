@@ -33,7 +33,6 @@ use crate::requests::polls::Polls;
 use crate::requests::reads::Reads;
 use crate::requests::reads::answer::answer_each;
 use crate::requests::transactions::Executor;
-use crate::requests::transactions::task::stored_by;
 
 /// The components that executing an entry involves.
 pub(crate) struct Engine<'a> {
@@ -358,7 +357,7 @@ fn answer_effects(
         if effects.flushes.is_empty() { Counted::CmdSet } else { Counted::CmdFlush },
         job.is_at_write().into(),
     );
-    counts.add(Counted::TotalItems, stored_by(effects) as u64);
+    counts.add(Counted::TotalItems, local.keystore.last_stored_items());
 
     // A duplicate gets the reply of its first execution, whatever this attempt has computed.
     let is_duplicate = local.keystore.has_skipped();

@@ -23,7 +23,6 @@ use model::response::{PREFETCH_KEYS, Response};
 use model::transaction::{OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, RunOutput, Transaction};
 use raft::Index;
 use state::command::{Action, Command, Payload, RequestId};
-use state::keystore::can_undo_effects;
 use state::keystore::sessions::WriteStatus;
 
 use super::Writes;
@@ -231,6 +230,7 @@ impl Engine<'_> {
             if let Err(stop) = self.log(now, stamp, (job, position), &done, proposed) {
                 return stop;
             }
+            self.executor.recycle(done);
         }
         StopReason::EndOfRun
     }
@@ -335,7 +335,7 @@ impl Engine<'_> {
         // that depends on its log index, or that is large.
         let effects = done.effects(None, &[]);
         let needs_own_entry = (proposed.bundle.is_none() && position + 1 == proposed.planned_end)
-            || !can_undo_effects(&effects)
+            || done.changes_more_than_items()
             || done.observed_revision
             || effects.changes.len() + done.reply.bytes() > MAX_BUNDLED_EFFECTS_BYTES;
         if needs_own_entry {

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use collections::types::Chunks;
-use collections::{DetachedNodes, Journaled, MAX_LEAF_BYTES, Splices, Tree};
+use collections::{DetachedNodes, Journaled, MAX_LEAF_BYTES, Splice, Splices, Tree};
 use model::item::{EventKind, ItemType, ItemView, Marks, Stamp};
 use model::limits::MAX_ITEM_BYTES;
 use model::operation::{Change, NewValue, Operation, Outcome, Target, packed_keys};
@@ -242,7 +242,7 @@ impl Dataset {
     fn edit_tree(&mut self, tree: &mut Tree, splices: Splices<'_>, owner: Option<&Bytes>) {
         let mut remains = DetachedNodes::default();
         splices.for_each(|splice| tree.apply_from(owner, splice, &mut remains));
-        self.dispose(remains, splices);
+        self.dispose(remains, splices.map(splice_work_bytes).sum());
     }
 
     /// Stores an item with the metadata of `head` and the given tree.
@@ -283,8 +283,8 @@ impl Dataset {
     }
 }
 
-/// Estimates the work of applying `splices`, in bytes. Each splice copies a leaf and hashes what it
-/// inserts.
-pub(crate) fn splice_work_bytes(splices: Splices<'_>) -> usize {
-    splices.map(|splice| MAX_LEAF_BYTES + 2 * splice.inserted.len()).sum()
+/// Estimates the work of applying a splice, in bytes. It copies a leaf and hashes what it inserts.
+#[inline]
+pub(crate) fn splice_work_bytes(splice: Splice<'_>) -> usize {
+    MAX_LEAF_BYTES + 2 * splice.inserted.len()
 }

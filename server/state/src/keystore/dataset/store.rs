@@ -11,6 +11,7 @@ use model::item::{EventKind, ItemType, ItemView, Stamp};
 use model::operation::NewValue;
 
 use super::Dataset;
+use super::rules::splice_work_bytes;
 use crate::keystore::feeds::History;
 use crate::keystore::indexes::{Indexes, Replaced};
 use crate::keystore::items::{
@@ -129,7 +130,7 @@ impl Dataset {
         let item = keyspace.table.boxed_mut(place, head.database);
         let item = item.expect("an item with a tree is boxed, and this one is not shared");
         let mut remains = DetachedNodes::default();
-        let mut recorded = 0;
+        let (mut recorded, mut work_bytes) = (0, 0);
         item.edit_tree(|tree| {
             for splice in splices {
                 if undo.is_ahead() {
@@ -137,6 +138,7 @@ impl Dataset {
                     recorded += 1;
                 }
                 tree.apply_from(owner, splice, &mut remains);
+                work_bytes += splice_work_bytes(splice);
             }
         });
         if undo.is_ahead() {
@@ -146,7 +148,7 @@ impl Dataset {
         let item = item.borrowed();
         let view = ItemView { value: item.inline_value(), tree: item.tree(), ..head.item };
         let sum = write.record(indexes, &mut feeds.history, item, &view);
-        self.dispose(remains, splices);
+        self.dispose(remains, work_bytes);
         self.end_write(&write, &head, sum);
         true
     }

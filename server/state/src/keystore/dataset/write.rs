@@ -18,7 +18,7 @@ use model::shards::Layout;
 use model::transaction::{Edit, Effect, Swap};
 
 use super::Dataset;
-use super::rules::{EditContext, splice_work_bytes};
+use super::rules::EditContext;
 use crate::keystore::feeds::notifications::{event_of, notify_change};
 use crate::keystore::items::{
     BYTES_PER_SLOT, DatabaseId, Due, HashedKey, Item, ItemLocation, ItemRef, Sum,
@@ -67,10 +67,13 @@ impl Dataset {
         }
     }
 
-    /// Disposes of the nodes that `splices` have removed from a tree.
-    pub(super) fn dispose(&mut self, remains: DetachedNodes, splices: Splices<'_>) {
-        self.budget.extend(splice_work_bytes(splices) / BYTES_PER_SLOT);
-        self.sweeper.retained_bytes.fetch_add(remains.retained_bytes as u64, Ordering::Relaxed);
+    /// Disposes of the nodes that splices have removed from a tree, and accounts for their work.
+    #[inline]
+    pub(super) fn dispose(&mut self, remains: DetachedNodes, work_bytes: usize) {
+        self.budget.extend(work_bytes / BYTES_PER_SLOT);
+        if remains.retained_bytes > 0 {
+            self.sweeper.retained_bytes.fetch_add(remains.retained_bytes as u64, Ordering::Relaxed);
+        }
         self.sweeper.garbage.add_removed_nodes(remains);
     }
 

@@ -209,6 +209,6 @@ impl Keystore {
 
 /// Returns whether `effects` change only individual items, apart from publishing messages.
 #[inline]
-pub fn can_undo_effects(effects: &Effects<'_>) -> bool {
+fn can_undo_effects(effects: &Effects<'_>) -> bool {
     !effects.flushes_or_swaps() && effects.iter().all(|it| !matches!(it.edit, Edit::Configure(_)))
 }

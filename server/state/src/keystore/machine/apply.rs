@@ -149,7 +149,7 @@ impl Keystore {
             self.first_key_hash(command),
             "stale key hash after a database swap"
         );
-        (self.is_begun, self.has_skipped) = (false, false);
+        (self.is_begun, self.has_skipped, self.last_stored_items) = (false, false, 0);
         let index = self.data.keyspace.position.applied;
         let clock_ms = self.clock_ms();
         let is_bundle = matches!(command.action, Action::Bundle(_));
@@ -310,6 +310,7 @@ impl Keystore {
         let mut rest = effects.iter();
         if let Some(first) = rest.next() {
             has_changed |= changes_data(&first);
+            self.last_stored_items += u64::from(first.stores_item());
             self.data.apply_effect(first, hash, &mut context);
         }
         if rest.clone().next().is_some() {
@@ -341,6 +342,7 @@ impl Keystore {
             table.prefetch_hashes(&hashes[..count]);
             for (hash, effect) in hashes[..count].iter().zip(&mut effects) {
                 has_changed |= changes_data(&effect);
+                self.last_stored_items += u64::from(effect.stores_item());
                 self.data.apply_effect(effect, *hash, context);
             }
             if count < PREFETCH_KEYS {
@@ -458,6 +460,12 @@ impl Keystore {
     /// session.
     pub fn has_skipped(&self) -> bool {
         self.has_skipped
+    }
+
+    /// Returns the number of items that the last transaction stored, or 0 if it was a series.
+    #[inline]
+    pub fn last_stored_items(&self) -> u64 {
+        self.last_stored_items
     }
 
     /// Returns the reply to the transaction that has just been applied with `outcome`. For a

@@ -24,7 +24,7 @@ use super::items::{KeyHasher, Keyspace, Position, Sums, Table};
 use super::program::ProgramState;
 use super::sessions::{ReferringReply, SessionUndo, Sessions};
 
-pub use ahead::{AppliedTotals, can_undo_effects};
+pub use ahead::AppliedTotals;
 pub use apply::Applied;
 pub use queries::PostWriteView;
 
@@ -39,6 +39,8 @@ pub struct Keystore {
     program: ProgramState,
     /// See [`Keystore::has_skipped`].
     has_skipped: bool,
+    /// See [`Keystore::last_stored_items`].
+    last_stored_items: u64,
     /// The most recent reply that refers to an item instead of containing its value. The session
     /// table cannot be relied on for this, because the write may have no session.
     last_referring: Option<Arc<ReferringReply>>,
@@ -105,6 +107,7 @@ impl Keystore {
             eviction,
             program,
             has_skipped,
+            last_stored_items: 0,
             last_referring,
             is_begun,
             random_draws,

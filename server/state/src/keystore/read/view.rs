@@ -162,7 +162,7 @@ impl View<'_> {
         let old_bytes = self.item(db, key).map_or(0, |it| key.len() + it.view().value.len());
         let new_bytes = match edit {
             Edit::Remove | Edit::Configure(_) | Edit::Swap(_) => 0,
-            Edit::Splice(spliced) => splice_work_bytes(spliced.splices),
+            Edit::Splice(spliced) => spliced.splices.map(splice_work_bytes).sum(),
             Edit::Deadline(_) | Edit::Hold => old_bytes,
             Edit::Put(put) => put.value_bytes(),
             Edit::Publish(_, payload) => payload.len(),
@@ -220,9 +220,8 @@ impl View<'_> {
     fn to_stored(&self, db: Db, item: ItemRef<'_>) -> StoredItem {
         let ItemView { item_type, flags, deadline_ms, cas, tree, .. } = item.view();
         let value = if tree.is_some() { Bytes::new() } else { item.share_value() };
-        let tree = tree.map(|tree| Box::new(tree.clone()));
         let revision = self.keyspace().table.changed_at(db, item);
-        StoredItem { item_type, value, tree, flags, deadline_ms, cas, revision }
+        StoredItem { item_type, value, tree: tree.cloned(), flags, deadline_ms, cas, revision }
     }
 
     /// Like [`Source::was_stored_after`], but only for the database that currently has the number
