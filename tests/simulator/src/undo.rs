@@ -43,7 +43,7 @@ impl Undo {
             let next = follower.applied() + 1;
             match &entry.body {
                 Body::Command(payload) => {
-                    _ = follower.apply(next, &Command::decode(&payload.0).ok()?)
+                    _ = follower.apply(next, &Command::decode(&payload.0).ok()?);
                 }
                 Body::Noop | Body::Membership(_) => follower.advance(next),
             }

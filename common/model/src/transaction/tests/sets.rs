@@ -84,7 +84,7 @@ fn new_key_gets_the_same_elements_in_one_command_as_in_many() {
     ];
     for (add, template, read) in commands {
         // The second modulus repeats elements.
-        for (count, modulus) in [4, 128, 129, 512, 513].into_iter().flat_map(|n| [(n, n), (n, 3)]) {
+        for (count, modulus) in [4, 128, 129, 512, 520].into_iter().flat_map(|n| [(n, n), (n, 3)]) {
             let mut store = Store::new();
             let element = |n: usize| template.replace('#', &(n * 7 % modulus).to_string());
             let elements = Vec::from_iter((0..count).map(element));

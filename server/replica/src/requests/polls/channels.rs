@@ -43,6 +43,8 @@ pub(crate) struct Channels {
     is_behind: bool,
     leases: BTreeMap<Bytes, Lease>,
     next_check: Time,
+    /// Whether the last check has found an expired lease whose port may still have to be dropped.
+    has_expired: bool,
 }
 
 struct Lease {
@@ -81,11 +83,14 @@ impl Channels {
         }
     }
 
-    /// Checks the leases if that is due.
+    /// Checks the leases if that is due, and drops the next port whose lease has expired.
     #[inline]
     pub(crate) fn tick(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
         if now.mono_us >= self.next_check {
-            self.check_leases(now, local, executor);
+            self.check_leases(now, local);
+        }
+        if self.has_expired {
+            self.drop_expired(now, local, executor);
         }
     }
 
@@ -118,10 +123,10 @@ impl Channels {
         self.is_behind = bytes >= MAX_REPLY_BYTES;
     }
 
-    /// On the leader, counts a missed check for each registered port, and proposes to drop the
-    /// ports whose lease has expired. A new term or a changed registration restarts the count.
+    /// On the leader, counts a missed check for each registered port. A new term or a changed
+    /// registration restarts the count.
     #[cold]
-    fn check_leases(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
+    fn check_leases(&mut self, now: Now, local: &LocalState) {
         self.next_check = now.mono_us + LEASE.as_micros() as Time / CHECKS_PER_LEASE;
         let mut old = std::mem::take(&mut self.leases);
         let ports = local.keystore.get_in(CHANNELS_DB, &PORTS).filter(|_| local.node.is_leader());
@@ -129,17 +134,28 @@ impl Channels {
         let term = local.node.term();
         for (port, value) in ports.fields() {
             let same = old.remove(port).filter(|it| it.term == term && it.value == value);
-            let mut missed_checks = same.map_or(0, |it| it.missed_checks + 1);
-            if missed_checks >= CHECKS_PER_LEASE
-                && let Some(stamp) = local.stamp_for_own_transaction(now)
-                && executor
-                    .propose_internal(now, local, stamp, &drop_port_transaction(port, value))
-                    .is_some()
-            {
-                missed_checks = 0;
-            }
+            let missed_checks = same.map_or(0, |it| it.missed_checks + 1);
+            self.has_expired |= missed_checks >= CHECKS_PER_LEASE;
             let lease = Lease { term, value: Bytes::copy_from_slice(value), missed_checks };
             self.leases.insert(Bytes::copy_from_slice(port), lease);
+        }
+    }
+
+    /// Proposes to drop one port whose lease has expired. That needs the state at the end of the
+    /// log, so it is tried in every turn. The checks could always coincide with a barrier.
+    #[cold]
+    fn drop_expired(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
+        let term = Some(local.node.term()).filter(|_| local.node.is_leader());
+        let is_expired = |it: &Lease| Some(it.term) == term && it.missed_checks >= CHECKS_PER_LEASE;
+        let Some((port, lease)) = self.leases.iter_mut().find(|(_, it)| is_expired(it)) else {
+            self.has_expired = false;
+            return;
+        };
+        let transaction = drop_port_transaction(port, &lease.value);
+        if let Some(stamp) = local.stamp_for_own_transaction(now)
+            && executor.propose_internal(now, local, stamp, &transaction).is_some()
+        {
+            lease.missed_checks = 0;
         }
     }
 }

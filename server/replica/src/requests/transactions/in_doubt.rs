@@ -28,6 +28,10 @@ use crate::requests::local::{LocalState, Now};
 
 const CHECK_EVERY_US: Time = 1_000_000;
 
+/// The delay of a check that has found entries which are not executed yet. Waiting for the next
+/// regular check would not do, because all of them could coincide with a barrier.
+const RETRY_AFTER_US: Time = 30_000;
+
 /// One check settles at most this many pops, and requeues about this many bytes.
 const MAX_POPS_PER_CHECK: usize = 2000;
 const MAX_BYTES_PER_CHECK: usize = 2 * 1024 * 1024;
@@ -69,6 +73,10 @@ impl InDoubt {
             return;
         }
         let Some(stamp) = local.stamp_for_own_transaction(now) else { return };
+        if !local.require_state(now) {
+            self.next_check = now.mono_us + RETRY_AFTER_US;
+            return;
+        }
         let Some(before) = self.overdue_before(local) else { return };
         let overdue = UnackedPop::all(&unacked).filter(|pop| pop.revision < before);
         let (settlements, bytes) = settle_overdue(overdue.collect(), &local.keystore);

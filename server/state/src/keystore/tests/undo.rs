@@ -423,12 +423,12 @@ fn clock_advances_in_steps_when_many_items_expire() {
 #[test]
 fn effects_with_a_wrong_guard_are_not_applied() {
     let mut keystore = leader();
-    let done = run(&view(&keystore), "incr a");
+    let done = run(&view(&keystore), "incr n");
     let skips = keystore.position().skips;
-    for (index, guard) in [(1, !skips), (2, skips)] {
+    for (index, guard) in [(2, !skips), (3, skips)] {
         let effects = done.effects(Some(guard), Reply::ENCODED_OK);
         let applied = keystore.apply(index, &Command::new(NOW, None, Action::Effects(effects)));
         assert_eq!(applied == Applied::Outdated, guard != skips);
-        assert_eq!(keystore.get_in(0, b"a").is_some(), guard == skips);
+        assert_eq!(keystore.get_in(0, b"n").is_some(), guard == skips);
     }
 }
