@@ -3,6 +3,8 @@
 //! Watchers read the history without asking which entries are committed, so an event enters it only
 //! with its entry's commit. If the entry is undone instead, the history has nothing to take back.
 
+use std::collections::VecDeque;
+
 use model::item::{Event, EventId, Events};
 
 use super::History;
@@ -28,11 +30,20 @@ pub(crate) struct Staged {
     /// One encoded event for each step. An event gets its number only when it is pushed, so until
     /// then that field holds the step.
     steps: Vec<u8>,
+    /// The revision and size of each version that these entries have added. Until its entry commits,
+    /// a version must not push out those of committed events.
+    versions: VecDeque<(u64, usize)>,
+    version_bytes: usize,
 }
 
 impl Staged {
     pub(crate) fn bytes(&self) -> usize {
-        self.steps.len()
+        self.steps.len() + self.version_bytes
+    }
+
+    pub(super) fn add_version(&mut self, bytes: usize) {
+        self.versions.push_back((self.revision, bytes));
+        self.version_bytes += bytes;
     }
 
     #[inline(always)]
@@ -66,5 +77,12 @@ impl History {
         steps.drain(..published_bytes);
         steps.shrink_to(SPARE_BYTES.max(2 * steps.len()));
         (self.staged.steps, self.staged.is_on) = (steps, was_on);
+
+        let Staged { versions, version_bytes, .. } = &mut self.staged;
+        while let Some((_, bytes)) = versions.pop_front_if(|(revision, _)| *revision <= last) {
+            *version_bytes -= bytes;
+            let limit_bytes = usize::try_from(self.limit_bytes).unwrap_or(usize::MAX);
+            self.versions.trim(limit_bytes.saturating_add(*version_bytes));
+        }
     }
 }

@@ -110,6 +110,10 @@ impl Versions {
         0
     }
 
+    fn bytes(&self) -> usize {
+        self.copied.totals().bytes + self.shared_bytes
+    }
+
     /// Removes the version with this token, if there is one.
     pub(crate) fn remove(&mut self, token: u64) {
         let key = token.to_be_bytes();
@@ -309,12 +313,16 @@ impl History {
             .map(ItemRef::view)
             .filter(|next| !ends_chain && next.item_type == old.item_type && self.defers(*next));
         let undo_record = next.and_then(|next| undo(old, next, Splices(&splices)));
+        let bytes_before = self.versions.bytes();
         let copied_bytes = match (undo_record, old.tree) {
             (Some(undo_record), _) => self.versions.insert(old.cas, &[&undo_record]),
             (None, None) => self.versions.insert(old.cas, &[&[PACKED], old.value]),
             (None, Some(tree)) => self.versions.insert_tree(old.cas, tree),
         };
-        let freed_bytes = self.versions.trim(max_bytes).bytes();
+        if self.staged.is_on {
+            self.staged.add_version(self.versions.bytes() - bytes_before);
+        }
+        let freed_bytes = if self.staged.is_on { 0 } else { self.versions.trim(max_bytes).bytes() };
         MAX_LEAF_BYTES + 2 * copied_bytes + freed_bytes / 8
     }
 
