@@ -21,7 +21,7 @@ use crate::keystore::feeds::expiries::{few_expiries, steps_left};
 use crate::keystore::items::WorkShare;
 use crate::keystore::program::ProgramState;
 
-/// The number of records at which the undo log is full. Undoing them takes about 20 ms.
+/// The number of records at which the undo log is full, which bounds the time of a rewind.
 const MAX_UNDO_RECORDS: usize = 32 * 1024;
 
 /// The undo log is also full at one part in this many of the memory limit, within the two bounds
