@@ -145,7 +145,7 @@ impl Channels {
     /// log, so it is tried in every turn. The checks could always coincide with a barrier.
     #[cold]
     fn drop_expired(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
-        let term = Some(local.node.term()).filter(|_| local.node.is_leader());
+        let term = local.node.is_leader().then_some(local.node.term());
         let is_expired = |it: &Lease| Some(it.term) == term && it.missed_checks >= CHECKS_PER_LEASE;
         let Some((port, lease)) = self.leases.iter_mut().find(|(_, it)| is_expired(it)) else {
             self.has_expired = false;
