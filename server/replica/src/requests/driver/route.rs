@@ -329,7 +329,7 @@ impl Driver {
         job.split_by_key_count();
         let mark = job.mark();
         self.engine().answer_reads(&mut job);
-        // The same applies to a long read as to a listing.
+        // A long read runs on a copy of the committed state, so wait for all executed entries.
         if job.is_at_long_read() {
             self.local.keystore.depend_on_all();
         }
