@@ -284,6 +284,8 @@ fn after_a_failed_write_nothing_is_accepted() {
     let (mut log, _) = open(&dir, 0);
     log.append(None, &[command(1, 1, b"a")], 0).unwrap();
     log.sync().unwrap();
+    // Otherwise a write of the background thread could get the error.
+    log.settle();
     faults.fail(Kind::Write, 0, 1, Errno::Io);
     let error = log.append(None, &[command(2, 1, b"b")], 0).unwrap_err();
     assert!(matches!(error, LogError::Io { .. }), "{error}");
