@@ -94,7 +94,7 @@ impl Dataset {
         if matches!(effect.edit, Edit::Remove) {
             // Record the removal with this entry's index, as if the item had been stored now. The
             // same transaction may have created the item, and `WATCH` must notice that.
-            self.indexes.removals.record(hash, self.keyspace.position.applied);
+            self.remember_removal(hash, self.keyspace.position.applied);
         }
     }
 
@@ -180,8 +180,23 @@ impl Dataset {
         }
     }
 
+    /// Lets `WATCH` know that the key with this hash was stored at `index`, and is now gone.
+    #[inline]
+    fn remember_removal(&mut self, hash: u64, index: u64) {
+        let previous = self.indexes.removals.record(hash, index);
+        if previous < index && self.undo.applied().is_some_and(|applied| index > applied.index) {
+            self.undo.record_remembered(hash, previous);
+        }
+    }
+
     /// Removes an item from the table, the sums and the indexes.
     pub(super) fn discard_at(&mut self, place: ItemLocation) {
+        self.remember_removal(place.hash, self.keyspace.table.at(place).index());
+        self.erase_at(place);
+    }
+
+    /// Like [`Dataset::discard_at`], but leaves no trace for `WATCH`.
+    pub(super) fn erase_at(&mut self, place: ItemLocation) {
         let item = self.keyspace.table.at(place);
         self.indexes.removed(place.hash, item);
         if let Some(digest) = &mut self.sweeper.digest {

@@ -77,10 +77,9 @@ impl Indexes {
         }
     }
 
-    /// Updates the indexes for an item that was removed from the table.
+    /// Updates the indexes, except `removals`, for an item that was removed from the table.
     #[inline]
     pub(crate) fn removed(&mut self, hash: u64, item: ItemRef<'_>) {
-        self.removals.record(hash, item.index());
         self.locks.removed(item);
         self.deadlines.change(hash, item.deadline_ms(), 0);
         self.expiring_fields.removed(hash, item);

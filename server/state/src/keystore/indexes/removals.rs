@@ -52,10 +52,14 @@ impl Bucket {
     }
 
     /// Records that `key` was stored at `index`. A full bucket drops the key with the lowest index.
-    fn record(&mut self, key: u32, index: u64, max_keys: usize) {
+    /// Returns the index that the bucket had for `key`, or 0.
+    fn record(&mut self, key: u32, index: u64, max_keys: usize) -> u64 {
         if let Some(at) = self.find(key) {
-            self.indexes[at] = self.indexes[at].max(index);
-        } else if self.keys.len() < max_keys {
+            let previous = self.indexes[at];
+            self.indexes[at] = previous.max(index);
+            return previous;
+        }
+        if self.keys.len() < max_keys {
             self.keys.push(key);
             self.indexes.push(index);
         } else if let Some((at, &oldest)) = self.indexes.iter().enumerate().min_by_key(|it| *it.1) {
@@ -64,6 +68,7 @@ impl Bucket {
                 (self.keys[at], self.indexes[at]) = (key, index);
             }
         }
+        0
     }
 }
 
@@ -85,14 +90,30 @@ impl Removals {
         self.keys_per_bucket = 1 << keys.clamp(4, KEYS_PER_BUCKET as u64).ilog2();
     }
 
-    /// Records the removal of an item that was stored by the entry at `index`.
-    pub(crate) fn record(&mut self, hash: u64, index: u64) {
+    /// Records the removal of an item that was stored by the entry at `index`. Returns the value
+    /// with which [`Removals::restore`] undoes this.
+    pub(crate) fn record(&mut self, hash: u64, index: u64) -> u64 {
+        let (unknown_until, max_keys) = (self.unknown_until, self.keys_per_bucket);
+        let bucket = self.bucket_mut(hash);
+        if index > bucket.max_dropped_index.max(unknown_until) {
+            return bucket.record(hash as u32, index, max_keys);
+        }
+        index
+    }
+
+    /// Undoes the last [`Removals::record`] of this hash, which returned `previous`.
+    pub(crate) fn restore(&mut self, hash: u64, previous: u64) {
+        let bucket = self.bucket_mut(hash);
+        if let Some(at) = bucket.find(hash as u32) {
+            bucket.indexes[at] = bucket.indexes[at].min(previous);
+        }
+    }
+
+    #[inline]
+    fn bucket_mut(&mut self, hash: u64) -> &mut Bucket {
         let (part, at) = locate(hash);
         self.parts.resize(PARTS, None);
-        let bucket = &mut Arc::make_mut(self.parts[part].get_or_insert_default())[at];
-        if index > bucket.max_dropped_index.max(self.unknown_until) {
-            bucket.record(hash as u32, index, self.keys_per_bucket);
-        }
+        &mut Arc::make_mut(self.parts[part].get_or_insert_default())[at]
     }
 
     /// Returns whether an item with this hash may have been stored after the entry at `index` and
@@ -148,7 +169,7 @@ mod tests {
     fn a_full_bucket_misses_no_key() {
         let mut removals = Removals::default();
         let index = |key| 1 + hash(key) % 1000;
-        (0..500).for_each(|key| removals.record(key, index(key)));
+        (0..500).for_each(|key| _ = removals.record(key, index(key)));
         assert!((0..500).all(|key| removals.may_have_stored_after(key, index(key) - 1)));
     }
 }

@@ -392,6 +392,25 @@ fn large_value_stays_intact_for_a_rewind_and_is_freed_in_steps_after_the_commit(
 }
 
 #[test]
+fn undone_writes_do_not_abort_a_watch() {
+    for lines in
+        [&["set a 2"][..], &["set a 2", "del a"], &["set a 2; del a"], &["set b 2", "del b"]]
+    {
+        let mut keystore = leader();
+        apply(&mut keystore, "set a 1");
+        apply(&mut keystore, "del a");
+        apply(&mut keystore, "set b 1");
+        let watched_at = keystore.applied();
+        lines.iter().for_each(|line| run_ahead(&mut keystore, line));
+        keystore.rewind();
+        let view = view(&keystore);
+        assert!(view.was_stored_after(0, b"a", watched_at - 3), "{lines:?}");
+        assert!(!view.was_stored_after(0, b"a", watched_at), "{lines:?}");
+        assert!(!view.was_stored_after(0, b"b", watched_at), "{lines:?}");
+    }
+}
+
+#[test]
 fn rewind_reports_an_item_that_was_damaged_meanwhile() {
     let mut keystore = leader();
     run_ahead(&mut keystore, "incr a");

@@ -93,6 +93,8 @@ enum Record {
     Tree { tree: Box<Tree>, held_bytes: u64 },
     /// The history stored the version with this cas token.
     Version(u64),
+    /// The index of removals had the log index `previous` for this key.
+    Remembered { hash: u64, previous: u64 },
     /// An expiry step ended, and its sum was subtracted.
     StepEnded { step_ms: u64, db: DatabaseId, sum: Box<Sum> },
 }

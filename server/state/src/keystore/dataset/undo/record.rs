@@ -97,6 +97,11 @@ impl UndoLog {
         self.records.push_back(Record::Version(token));
     }
 
+    /// Records what the index of removals had for the key with this hash.
+    pub(in crate::keystore::dataset) fn record_remembered(&mut self, hash: u64, previous: u64) {
+        self.records.push_back(Record::Remembered { hash, previous });
+    }
+
     /// Records that an expiry step has ended.
     pub(in crate::keystore::dataset) fn record_step(&mut self, step: (u64, DatabaseId), sum: Sum) {
         let (step_ms, db) = step;

@@ -90,6 +90,7 @@ impl Dataset {
                 self.restore(hash, head.key(), Some(item.borrowed()));
             }
             Record::Version(token) => self.feeds.history.versions.remove(token),
+            Record::Remembered { hash, previous } => self.indexes.removals.restore(hash, previous),
             Record::StepEnded { step_ms, db, sum } => {
                 self.keyspace.sums.restore_step((step_ms, db), *sum);
                 self.keyspace.position.sum.add(*sum);
@@ -129,7 +130,7 @@ impl Dataset {
     fn restore(&mut self, hash: u64, key: &[u8], old: Option<ItemRef<'_>>) {
         if let Some((place, current)) = self.keyspace.table.find(hash, |item| item.key() == key) {
             self.note_change(self.keyspace.table.db_of(current), hash, key);
-            self.discard_at(place);
+            self.erase_at(place);
         }
         let Some(old) = old else { return };
         let db = self.keyspace.table.db_of(old);
