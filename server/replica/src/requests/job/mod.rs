@@ -391,10 +391,9 @@ impl Job {
     /// whether the next write already took effect in an earlier attempt.
     #[inline]
     pub(super) fn is_at_read(&self, is_past: bool) -> bool {
-        self.remaining().first().is_some_and(|next| {
-            let needs_entry = next.transaction().is_some_and(|it| it.needs().entry);
-            is_past || !needs_entry || self.refusal().is_some()
-        })
+        self.remaining()
+            .first()
+            .is_some_and(|next| is_past || !next.is_write() || self.refusal().is_some())
     }
 
     /// Returns whether the transaction at the cursor counts as a write.

@@ -39,6 +39,16 @@ fn retried_read_does_not_see_later_writes() {
 }
 
 #[test]
+fn read_between_a_barrier_and_a_write_survives_failover() {
+    let mut cluster = counting();
+    cluster.hold(Kind::Reply);
+    let answer = cluster.command(3, "flushdb, get n, incr n");
+    cluster.command(1, "set n 7").is("+OK");
+    fail_over(&mut cluster);
+    answer.is("+OK $-1 :1");
+}
+
+#[test]
 fn a_leader_without_the_items_refuses_the_read() {
     let mut cluster = counting();
     cluster.hold(Kind::Reply);

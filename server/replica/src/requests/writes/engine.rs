@@ -243,11 +243,15 @@ impl Engine<'_> {
         }
     }
 
-    /// Answers the requests that follow the write which was just answered. If an earlier attempt may
-    /// have executed the next write, the reads before it must wait until that is known.
+    /// Answers the requests that follow the write which was just answered.
+    ///
+    /// Reads before a later write are left in two cases. If an earlier attempt may have executed
+    /// that write, they must wait until that is known. If the batch continues after a barrier, they
+    /// must be logged with that write, so that a retry gets the same replies.
     #[inline(always)]
     pub(super) fn answer_reads_after(&mut self, job: &mut Job) {
-        if !job.has_lost_session && (!job.attempt.may_have_executed() || !job.has_writes()) {
+        let leaves_reads = job.attempt.may_have_executed() || job.is_at_barrier;
+        if !job.has_lost_session && !(leaves_reads && job.has_writes()) {
             self.answer_among_writes(job, false);
         }
     }
