@@ -30,6 +30,8 @@ pub(super) struct Deployment {
     newcomer: Option<usize>,
     /// The clusters whose removal has succeeded, and when the operator stops each of them.
     removed: BTreeMap<usize, Time>,
+    /// The clusters that were stopped after their removal.
+    stopped: BTreeSet<usize>,
     /// Whether a shard has been lost, so that jobs may have been lost or have reappeared.
     pub(super) has_had_disaster: bool,
 }
@@ -44,6 +46,7 @@ impl Deployment {
             successor: None,
             newcomer: None,
             removed: BTreeMap::new(),
+            stopped: BTreeSet::new(),
             has_had_disaster: false,
         }
     }
@@ -137,13 +140,31 @@ impl Deployment {
         self.newcomer.take_if(|newcomer| *newcomer == number);
     }
 
+    /// Stops the clusters that are due, unless another operator has added them again.
     pub(super) fn stop_removed_shards(&mut self) {
         let now_us = self.network.now.mono_us;
-        for (number, _) in self.removed.extract_if(.., |_, at| *at <= now_us) {
-            if self.live.remove(&number) {
+        for (number, _) in Vec::from_iter(self.removed.extract_if(.., |_, at| *at <= now_us)) {
+            if !self.is_member(number) && self.live.remove(&number) {
                 self.network.stop(number);
+                self.stopped.insert(number);
             }
         }
+    }
+
+    /// Starts a stopped cluster again if `store status` lists it as a shard. That happens if another
+    /// operator's `store shards form`, which named the cluster, has added it after its removal.
+    pub(super) fn restart_added_shards(&mut self) {
+        if let Some(number) = self.stopped.iter().copied().find(|it| self.is_member(*it)) {
+            let network = &mut self.network;
+            network.note(|| format!("cluster {number} starts again"));
+            network.clusters[number].restart(network.now, &mut network.rng);
+            self.stopped.remove(&number);
+            self.live.insert(number);
+        }
+    }
+
+    fn is_member(&self, number: usize) -> bool {
+        self.directory().values().any(|it| *it == number)
     }
 
     /// Checks the invariants that must hold at all times.

@@ -229,6 +229,7 @@ impl Scene {
         self.clients.receive(deployment)?;
         if deployment.network.now.mono_us.is_multiple_of(AUDIT_INTERVAL_US) {
             deployment.audit()?;
+            deployment.restart_added_shards();
         }
         self.disaster.take_if(|disaster| disaster.advance(deployment));
         deployment.stop_removed_shards();
