@@ -2,14 +2,16 @@
 //!
 //! In most runs, a leader is made to undo those entries at random moments, as it does for a
 //! checkpoint. Its whole state must then equal that of a follower which has only ever applied
-//! committed entries. In every run, its feeds must end at the last committed entry. The witness
-//! checks the same for every reply (see `oracle/witness`).
+//! committed entries, and a count of the keys that would not have waited for a commit must be
+//! unchanged. In every run, its feeds must end at the last committed entry. The witness checks the
+//! same for every reply (see `oracle/witness`).
 
 use std::collections::BTreeMap;
 
+use model::transaction::{ServerInfo, Source as _};
 use raft::{Body, Index};
 use state::command::Command;
-use state::keystore::{Keystore, KeystoreLimits};
+use state::keystore::{Keystore, KeystoreLimits, View};
 
 use crate::oracle::witness::Applied;
 use crate::plan::Plan;
@@ -72,6 +74,15 @@ fn difference(leader: &Keystore, follower: &Keystore) -> Option<String> {
     (leader.is_settled() && differs).then(|| format!("is at {own:?} instead of {expected:?}"))
 }
 
+/// Returns the reply to `DBSIZE`, unless it would wait for a commit.
+fn prompt_count(keystore: &Keystore) -> Option<u64> {
+    let now = keystore.now_stamp();
+    let view = View { keystore, is_next_entry: false, now, facts: &ServerInfo::default };
+    keystore.take_dependency();
+    let count = view.size(0).items;
+    keystore.take_dependency().is_none().then_some(count)
+}
+
 impl World {
     /// Checks a server after a turn, and may make it undo its uncommitted entries.
     pub(crate) fn check_undo(&mut self, host: usize) {
@@ -86,7 +97,11 @@ impl World {
 
         let undoes = keystore.is_ahead() && self.undo.rng.chance(self.undo.per_mille);
         if undoes {
+            let count = prompt_count(keystore);
             keystore.rewind();
+            if let Some(count) = count.filter(|count| Some(*count) != prompt_count(keystore)) {
+                return self.fail(STAYS_AT_LEADER, format!("h{host} would count {count} keys"));
+            }
         }
         let problem = match keystore.undo_mismatch() {
             _ if process.rotten => None,

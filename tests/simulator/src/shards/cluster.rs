@@ -54,6 +54,8 @@ pub(super) struct Cluster {
     isolated: BTreeMap<usize, Range<Time>>,
     /// The highest index that any server has applied.
     applied: Index,
+    /// The last CAS token that a committed entry has issued.
+    pub(super) last_token: u64,
 }
 
 /// A server or a load balancer, by the position of its host.
@@ -104,6 +106,7 @@ impl Cluster {
             in_flight: Vec::new(),
             isolated: BTreeMap::new(),
             applied: 0,
+            last_token: 0,
         };
         cluster.restart(now, rng);
         cluster.layouts.push(cluster.keystore().settings().recorded_layout().cloned());
@@ -285,6 +288,8 @@ impl Cluster {
         self.deliver(now, |to| matches!(to, Node::Server(_)));
         for host in 0..self.servers.len() {
             if self.servers[host].turn(now, self.limits) {
+                let totals = self.servers[host].driver().keystore().applied_totals();
+                self.last_token = self.last_token.max(totals.cas_counter);
                 self.send_from_server(now, host, rng);
                 self.observe(host, observer)?;
             }

@@ -93,6 +93,8 @@ pub(super) struct Copying {
     next_is_final: Option<bool>,
     /// The newest entry that `records` may reflect. They are sent only once it is committed.
     exported_through: Index,
+    /// The last CAS token that had been issued as of `exported_through`.
+    last_token: u64,
     round: Round,
     long_rounds: u32,
     /// While writes are paused: when the pause times out, and the last log index before it began.
@@ -161,7 +163,7 @@ impl Copying {
             if let Some(is_final) = self.next_is_final.take_if(|_| may_post) {
                 (self.number, self.is_prepared) = (self.number + 1, is_final);
                 self.sent_bytes += self.records.len() as u64;
-                let (number, last_token) = (self.number, log.local.keystore.cas_counter());
+                let (number, last_token) = (self.number, self.last_token);
                 let body = Body::Copy { number, offset_ms, last_token, is_final };
                 mailbox.post(body, std::mem::take(&mut self.records));
                 // Let the turn end, so that the message leaves before the next one is prepared.
@@ -174,6 +176,7 @@ impl Copying {
                 return Ok(self.pause.map(|(until, _)| until).or(next_pause));
             }
             self.exported_through = self.exported_through.max(log.local.keystore.executed());
+            self.last_token = self.last_token.max(log.local.keystore.cas_counter());
             match log.local.keystore.continue_export(&mut self.records) {
                 None => return Err(Interruption::Restart(export.epoch)),
                 Some(ExportStop::Yielded) => return Ok(Some(0)),

@@ -41,6 +41,8 @@ pub struct AppliedTotals {
     pub writes: u64,
     /// The number of writes and evictions since this server started.
     pub changes: u64,
+    /// See [`Keystore::cas_counter`].
+    pub cas_counter: u64,
 }
 
 impl Keystore {
@@ -70,7 +72,9 @@ impl Keystore {
             Some(applied) => (applied.len, applied.sum, applied.writes, applied.changes),
             None => (keyspace.len(), keyspace.position.sum, keyspace.position.writes, *changes),
         };
-        AppliedTotals { items, memory_bytes: sum.clamped_memory_bytes(), writes, changes }
+        let cas_counter = undo.applied().map_or(keyspace.position.cas_counter, |it| it.cas_counter);
+        let memory_bytes = sum.clamped_memory_bytes();
+        AppliedTotals { items, memory_bytes, writes, changes, cas_counter }
     }
 
     /// Returns the memory that the uncommitted entries need until they are committed.

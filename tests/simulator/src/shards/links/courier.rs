@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use model::commands::{NEXT_MESSAGE, RECEIVE_MESSAGE, answer_in};
 use model::shards::ShardId;
+use model::shards::messages::{Body, Message};
 use model::transaction::Reply;
 use raft::Time;
 
@@ -43,7 +44,8 @@ impl Courier {
             Courier::Idle { .. } => Courier::fetch(&[], &[], context),
             Courier::Fetching(pending) => {
                 let Some(reply) = pending.poll_packed() else { return };
-                reply.and_then(|reply| Courier::deliver(&reply, routes)).unwrap_or(retry)
+                let last_token = context.clusters[context.own.cluster].last_token;
+                reply.and_then(|it| Courier::deliver(&it, last_token, routes)).unwrap_or(retry)
             }
             Courier::Delivering { ticket, to } => {
                 match routes.get_mut(to).map_or(Some(None), Route::poll) {
@@ -64,13 +66,22 @@ impl Courier {
     }
 
     /// Sends the message in the leader's `reply` to its target. Returns `None` if there is none.
-    fn deliver(reply: &Reply, routes: &mut BTreeMap<ShardId, Route>) -> Option<Courier> {
+    /// `committed_token` is the last CAS token that the source's committed entries have issued.
+    fn deliver(
+        reply: &Reply,
+        committed_token: u64,
+        routes: &mut BTreeMap<ShardId, Route>,
+    ) -> Option<Courier> {
         let Reply::Array(parts) = reply else { return None };
         let [Reply::Bulk(ticket), Reply::Integer(to), Reply::Bulk(message), Reply::Bulk(data)] =
             &parts[..]
         else {
             panic!("{reply:?} is not a message");
         };
+        let Message { body, .. } = serde_json::from_slice(message).expect("a message is JSON");
+        if let Body::Copy { last_token, .. } = body {
+            assert!(last_token <= committed_token, "a move sends items that are not committed");
+        }
         let to = *to as ShardId;
         routes.get_mut(&to)?.send(transaction(&[RECEIVE_MESSAGE.as_bytes(), message, data]));
         Some(Courier::Delivering { ticket: ticket.clone(), to })

@@ -60,7 +60,7 @@ pub(crate) struct EntryStart {
     /// The index of the previous entry.
     pub(crate) index: u64,
     pub(crate) clock_ms: u64,
-    cas_counter: u64,
+    pub(crate) cas_counter: u64,
     skips: u64,
     pub(crate) writes: u64,
     pub(crate) changes: u64,

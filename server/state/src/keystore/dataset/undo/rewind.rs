@@ -52,6 +52,11 @@ impl Dataset {
         self.undo.held_bytes = 0;
         self.undo.take_dependency();
         self.undo.shrink();
+        #[cfg(any(test, feature = "simulation"))]
+        assert!(
+            self.feeds.history.versions.newest_token() <= applied.cas_counter,
+            "the history keeps a version that refers to an undone write"
+        );
 
         let is_restored = !applied.is_settled || self.keyspace.position.sum == applied.sum;
         is_restored.then_some(()).ok_or(UndoMismatch { index: applied.index })

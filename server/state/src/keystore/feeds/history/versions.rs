@@ -125,6 +125,19 @@ impl Versions {
         }
     }
 
+    /// Returns the highest token that a version has, or that an undo record refers to.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn newest_token(&self) -> u64 {
+        let next_token = |entry: Entry<'_>| match entry.value.split_first()? {
+            (&(PACKED | TREE), _) => None,
+            (_, mut undo) => take_number(&mut undo),
+        };
+        let copied = self.copied.range(0..usize::MAX);
+        let keys = copied.clone().filter_map(|it| it.key.try_into().ok());
+        let tokens = keys.chain(self.shared.keys().copied()).map(u64::from_be_bytes);
+        tokens.chain(copied.filter_map(next_token)).max().unwrap_or(0)
+    }
+
     /// Returns the position in `copied` at which to insert `key`, or `None` if it already has a
     /// version.
     fn insertion_rank(&self, key: Key) -> Option<usize> {
