@@ -1,9 +1,14 @@
 //! Tests that an outage duplicates or loses nothing that a killed Redis would not.
 
 use std::net::{SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
 use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
+use support::process::signal;
 use support::resp::{Redis, command, pipeline};
 
 /// Kills just so many followers that no majority is left. Returns their names.
@@ -83,4 +88,62 @@ fn blocking_pops_that_time_out_during_an_outage_remove_nothing() {
     let lapsed = "-ERR the timeout has passed while there was no leader";
     assert_eq!([(); 4].map(|()| shared.reply()), [":1", lapsed, lapsed, "[q, 3]"]);
     workers[0].expect(&[("LRANGE q 0 -1", "[4, 5]")]);
+}
+
+/// Sends long pipelines of writes while `running` is alive. Adds the executed `INCR`s to `executed`.
+fn flood(node: SocketAddr, running: &Weak<()>, executed: &AtomicU64) {
+    const ROUNDS: usize = 300;
+    let mut client = writer(node, PATIENCE);
+    for number in (0..).take_while(|_| running.strong_count() > 0) {
+        let round = |at| format!("INCR n; ZADD z {number} m{at}; LPUSH l x; RPOP l");
+        client.send(pipeline(&Vec::from_iter((0..ROUNDS).map(round)).join(";"))).unwrap();
+        for at in 0..4 * ROUNDS {
+            let reply = client.reply();
+            assert!(!reply.starts_with('-') || reply.contains("not executed"), "{reply}");
+            executed.fetch_add((at % 4 == 0 && reply.starts_with(':')).into(), Relaxed);
+        }
+    }
+}
+
+#[test]
+fn leader_that_loses_its_majority_under_load_undoes_its_writes_and_stays_responsive() {
+    const SHORTEST_ELECTION_TIMEOUT: Duration = Duration::from_millis(200);
+    let mut cluster = TestCluster::start(3);
+    let (lb, executed) = (cluster.lb_client(), &AtomicU64::new(0));
+    let await_writes = || {
+        let goal = executed.load(Relaxed) + 10_000;
+        eventually("writes are executed", PATIENCE, || {
+            (executed.load(Relaxed) > goal).ok_or_else(String::new)
+        });
+    };
+    let longest_wait = std::thread::scope(|scope| {
+        let running = Arc::new(());
+        for _ in 0..16 {
+            let running = Arc::downgrade(&running);
+            scope.spawn(move || flood(lb, &running, executed));
+        }
+        await_writes();
+        let (leader, followers) = cluster.freeze_followers();
+        let mut observer = cluster.connect(&leader);
+        let mut longest_wait = Duration::ZERO;
+        eventually("the leader steps down", PATIENCE, || {
+            let asked = Instant::now();
+            let role = observer.stats().unwrap()["raft_role"].clone();
+            longest_wait = longest_wait.max(asked.elapsed());
+            (role != "leader").ok_or(role)
+        });
+        followers.iter().for_each(|pid| signal(*pid, Signal::SIGCONT));
+        await_writes();
+        longest_wait
+    });
+    assert!(
+        longest_wait < SHORTEST_ELECTION_TIMEOUT,
+        "the leader stood still for {longest_wait:?}"
+    );
+
+    // Each server answers from its own state, so this also covers the former leader's undo.
+    for name in cluster.running() {
+        let mut client = Redis::open(cluster.client_address(&name)).unwrap();
+        client.expect(&[("GET n", &executed.load(Relaxed).to_string()), ("ZCARD z", ":300")]);
+    }
 }
