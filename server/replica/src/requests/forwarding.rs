@@ -104,6 +104,9 @@ impl Forwarding {
             Some(_) if job.mandate.is_some() => return self.retry(now, local, job),
             // The batch was already split to fit into this server's reply.
             Some(_) if job.batch.has_deferred() => return self.retry(now, local, job),
+            // A deposed leader has split a `get` and then withdrawn its reply. If the new leader
+            // split it again, the keys that were left for later here would be dropped.
+            None if job.batch.is_split() => return self.retry(now, local, job),
             // Part of the batch is already answered, and no log entry holds the replies to its
             // latest reads. A retry could not reproduce them once the next write has run, so send
             // them now.

@@ -323,8 +323,8 @@ impl Job {
         has_enough
     }
 
-    /// Splits off reads that would take too long to answer at once. Call this only when nothing can
-    /// prevent the reply, because a batch must stay intact while it may still go to another server.
+    /// Splits off reads that would take too long to answer at once. Call this only right before
+    /// answering, because a `get` that is split cannot be forwarded to another server.
     pub(super) fn split_by_key_count(&mut self) {
         if !self.splits_while_replying
             && !self.batch.has_deferred()

@@ -23,8 +23,8 @@ const NOT_WRITTEN: Reply = Reply::static_error(
 pub struct DumpState {
     /// The frozen keystore.
     pub frozen: FrozenKeystore,
-    /// The number of writes that this server had executed when the state was frozen. Save points
-    /// (Redis's `save` rules) count further writes from this number.
+    /// The number of this server's writes that the state includes. Save points (Redis's `save`
+    /// rules) count further writes from this number.
     pub writes: u64,
     /// The number of writes that this server had applied, for `rdb_changes_since_last_save`.
     pub changes: u64,
@@ -36,6 +36,8 @@ impl DumpState {
         let LocalState { keystore, telemetry, .. } = local;
         let writes = telemetry.counts.writes();
         telemetry.saves.dump().as_mut()?.writes = writes;
+        // The uncommitted writes are already counted, but must count toward the next save.
+        let writes = writes.saturating_sub(keystore.uncommitted_changes());
         keystore.rewind();
         Some(DumpState {
             frozen: keystore.freeze(),

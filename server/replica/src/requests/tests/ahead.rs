@@ -1,6 +1,8 @@
 //! Tests that nothing which depends on an uncommitted entry leaves the leader, and that other reads
 //! do not wait for it.
 
+use model::commands::draft::DumpStatus;
+
 use super::transactions::batch;
 use super::*;
 
@@ -64,6 +66,19 @@ fn checkpoint_has_no_uncommitted_write_and_the_write_takes_effect_once() {
     first.is(":2");
     second.is(":3");
     assert_eq!(cluster.driver(1).changes(), 3);
+}
+
+#[test]
+fn write_that_a_save_lacks_counts_toward_the_next_save_point() {
+    let mut cluster = with_slow_disk();
+    let saves = cluster.driver(1).local.telemetry.saves.clone();
+    *saves.dump() = Some(DumpStatus::default());
+    let write = cluster.command(1, "incr a");
+    saves.request_save();
+    let saved = cluster.driver(1).take_dump_state().unwrap();
+    cluster.sync(1);
+    write.is(":2");
+    assert_eq!(cluster.driver(1).local.telemetry.counts.writes(), saved.writes + 1);
 }
 
 #[test]

@@ -115,6 +115,21 @@ fn evicting(servers: u64, items: u64) -> Cluster {
 }
 
 #[test]
+fn victim_that_the_same_pipeline_stores_again_is_not_evicted() {
+    for (write, reply) in [("persist v", ":1"), ("set v 9876543210", "+OK")] {
+        let mut cluster = Cluster::led(1);
+        let memory_bytes = Some(item_bytes(11, true) + item_bytes(11, false));
+        let limits = KeystoreLimits { memory_bytes, policy: EvictionPolicy::VolatileLru };
+        cluster.driver(1).keystore_mut().set_limits(limits);
+        cluster.command(1, "set v 0123456789 ex 100").is("+OK");
+        let answer = cluster.command(1, &format!("set a 0123456789, set b 0123456789, {write}"));
+        answer.is(&format!("+OK +OK {reply}"));
+        cluster.advance_ms(200);
+        cluster.command(1, "ttl v").is(":-1");
+    }
+}
+
+#[test]
 fn least_recently_used_item_is_evicted_on_all_servers() {
     let mut cluster = evicting(3, 3);
     for key in ["a", "b", "c"] {

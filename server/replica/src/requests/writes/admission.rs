@@ -313,6 +313,12 @@ impl Evictions {
         self.next_deadline
     }
 
+    /// Returns how many groups of victims are chosen but not yet proposed.
+    #[inline]
+    pub(crate) fn pending_choices(&self) -> usize {
+        self.victims.len()
+    }
+
     /// Continues evicting, and proposes the victims that were chosen since the last call.
     #[inline]
     pub(crate) fn evict(&mut self, now: Now, local: &mut LocalState) {

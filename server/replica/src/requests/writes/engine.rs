@@ -11,7 +11,7 @@
 //! state after it.
 //!
 //! **Invariant.** Nothing that depends on an uncommitted entry leaves the leader, except that entry
-//! itself and the hint that wakes a blocked pop.
+//! itself, the hint that wakes a blocked pop, and the samples of queues in monitoring reports.
 
 use base::telemetry::counts::Counted;
 use model::item::Stamp;

@@ -263,13 +263,15 @@ impl Engine<'_> {
 
         // Enforce the memory and disk limits. If the memory limit refuses a script, run it again
         // with its writes refused, so that it can catch the error.
-        if self.has_limit() && !self.admit(now, stamp, &mut done) && transaction.needs().interpreter
+        if self.has_limit()
+            && !self.admit(now, stamp, &mut done, proposed)
+            && transaction.needs().interpreter
         {
             done = self.executor.run_in_full_store(self.local, transaction, stamp);
             if done.is_unfinished || is_large_read(&done) || done.reply.bytes() > space {
                 return Err(StopReason::Long(position));
             }
-            self.admit(now, stamp, &mut done);
+            self.admit(now, stamp, &mut done, proposed);
         }
         Ok(done)
     }
@@ -416,16 +418,28 @@ impl Engine<'_> {
 
     /// Makes space for the effects, or discards them all. Returns `false` if the memory limit
     /// refuses them.
-    fn admit(&mut self, now: Now, stamp: Stamp, done: &mut RunOutput) -> bool {
+    fn admit(
+        &mut self,
+        now: Now,
+        stamp: Stamp,
+        done: &mut RunOutput,
+        proposed: &mut Proposed,
+    ) -> bool {
         let growth = write_view(self.local, stamp).growth_by(&done.effects(None, &[]));
         if done.needs_memory && !disk_limit::allows(self.local, growth) {
             done.abort(DISK_FULL);
             return true;
         }
-        let LocalState { keystore, telemetry, .. } = self.local;
-        if self.writes.admission.admit_effects(keystore, growth) || !done.needs_memory {
+        let choices = self.writes.admission.evictions.pending_choices();
+        let fits = self.writes.admission.admit_effects(&mut self.local.keystore, growth);
+        // An eviction spares a victim only if a later entry than the current one stores it again.
+        if self.writes.admission.evictions.pending_choices() > choices {
+            self.close_bundle(now, stamp, proposed);
+        }
+        if fits || !done.needs_memory {
             return true;
         }
+        let LocalState { keystore, telemetry, .. } = self.local;
         telemetry.count_out_of_memory(now, 1, keystore);
         done.abort(OUT_OF_MEMORY);
         false

@@ -77,6 +77,11 @@ impl Keystore {
         AppliedTotals { items, memory_bytes, writes, changes, cas_counter }
     }
 
+    /// Returns the number of writes and evictions that are executed but not committed.
+    pub fn uncommitted_changes(&self) -> u64 {
+        self.data.undo.applied().map_or(0, |applied| self.data.changes - applied.changes)
+    }
+
     /// Returns the memory that the uncommitted entries need until they are committed.
     #[inline]
     pub fn undo_bytes(&self) -> u64 {

@@ -66,7 +66,7 @@ pub(crate) struct Eviction {
     cursor: Cursor,
     /// The number of times that searches have wrapped around since a candidate was last found.
     empty_wraps: u32,
-    /// The applied index at which a complete search found no candidate.
+    /// The executed index at which a complete search found no candidate.
     exhausted_at: Option<u64>,
     pub(crate) saved_usages: SavedUsages,
 }
@@ -74,7 +74,7 @@ pub(crate) struct Eviction {
 /// Items that a leader has chosen to evict.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Victims {
-    /// The applied index at the time of the choice.
+    /// The executed index at the time of the choice.
     pub up_to: u64,
     /// The victims' keys, packed with [`pack_any_key`].
     pub keys: Vec<u8>,
@@ -214,7 +214,7 @@ impl Eviction {
     }
 
     /// Returns `false` if the policy covers no items, or if a complete search has found no victim
-    /// since the last applied entry.
+    /// since the last executed entry.
     pub(crate) fn may_find_victims(&self, data: &Dataset) -> bool {
         self.evictable_items(data) > 0 && self.exhausted_at != Some(data.keyspace.position.applied)
     }
