@@ -165,8 +165,8 @@ fn forward_pops(
     mailbox: &mut Mailbox,
     log: &mut Log<'_>,
 ) -> bool {
-    let Some(item) = log.local.keystore.get_in(CHANNELS_DB, &UNACKED) else { return false };
-    let unacked = Hash::of(item.collection());
+    let item = log.local.keystore.get_in(CHANNELS_DB, &UNACKED);
+    let unacked = item.map_or_else(Hash::default, |item| Hash::of(item.collection()));
     let is_moved = |pop: &UnackedPop<'_>| export.transfer.slots.contains(slot_of(pop.key));
     let mut pops = UnackedPop::all(&unacked).filter(is_moved).peekable();
     let has_pops = pops.peek().is_some();
@@ -186,8 +186,8 @@ fn forward_pops(
             break;
         }
     }
-    if !sent.is_empty() && log.local.keystore.is_ahead() {
-        // An uncommitted entry may have requeued one of these pops.
+    if (!sent.is_empty() || !has_pops) && log.local.keystore.is_ahead() {
+        // An uncommitted entry may have requeued one of these pops, or settled the last one.
         log.local.keystore.rewind();
         return forward_pops(export, since, sent, mailbox, log);
     }

@@ -81,6 +81,10 @@ impl Dataset {
         if self.undo.is_ahead() {
             let shares_tree = head.tree.is_some() || matches!(value, NewValue::Appended([]));
             write.old.is_not_restored = !self.record_old(hash, head.key, place, shares_tree);
+            // After a rewind, `WATCH` must still know of the dead item, as it would after a sweep.
+            if let Some(place) = place.filter(|_| write.old.is_not_restored) {
+                self.remember_removal(hash, self.keyspace.table.at(place).index());
+            }
         }
         let mut digits = itoa::Buffer::new();
         let head = self.fields_of(ItemView { value: supplied_bytes(value, &mut digits), ..head });

@@ -182,7 +182,7 @@ impl Dataset {
 
     /// Lets `WATCH` know that the key with this hash was stored at `index`, and is now gone.
     #[inline]
-    fn remember_removal(&mut self, hash: u64, index: u64) {
+    pub(super) fn remember_removal(&mut self, hash: u64, index: u64) {
         let previous = self.indexes.removals.record(hash, index);
         if previous < index && self.undo.applied().is_some_and(|applied| index > applied.index) {
             self.undo.record_remembered(hash, previous);

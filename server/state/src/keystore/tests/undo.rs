@@ -411,6 +411,17 @@ fn undone_writes_do_not_abort_a_watch() {
 }
 
 #[test]
+fn watch_notices_a_flushed_key_that_an_undone_write_has_replaced() {
+    let mut keystore = leader();
+    let watched_at = keystore.applied();
+    apply(&mut keystore, "set k 1");
+    apply(&mut keystore, "flushall");
+    run_ahead(&mut keystore, "set k 2");
+    keystore.rewind();
+    assert!(view(&keystore).was_stored_after(0, b"k", watched_at));
+}
+
+#[test]
 fn rewind_reports_an_item_that_was_damaged_meanwhile() {
     let mut keystore = leader();
     run_ahead(&mut keystore, "incr a");
