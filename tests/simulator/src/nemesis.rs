@@ -145,7 +145,7 @@ impl World {
         }
     }
 
-    fn drift_ppm(&self) -> u64 {
+    pub(crate) fn drift_ppm(&self) -> u64 {
         if self.plan.lease_reads { DRIFT_WITH_LEASES_PPM } else { DRIFT_PPM }
     }
 

@@ -303,7 +303,9 @@ impl World {
         let until = worker.wait.and_then(|wait| wait.until);
         let port = client.node.and_then(|node| self.jobs.ports.get(&node));
         // Its node measures that time by a clock that may drift.
-        let is_outage = self.now >= client.asked_at + micros(MAX_FAILOVER_TIME) * 9 / 10
+        let drift_ppm = if self.plan.faults.has(Fault::Drift) { self.drift_ppm() } else { 0 };
+        let percent = (100 * 1_000_000 / (1_000_000 + drift_ppm)).min(90);
+        let is_outage = self.now >= client.asked_at + micros(MAX_FAILOVER_TIME) * percent / 100
             || port.is_some_and(|port| port.has_met_outage);
         is_outage && until.is_some_and(|at| self.now >= at)
     }
