@@ -50,16 +50,9 @@ impl Dataset {
 
     #[cold]
     fn raise_version(&mut self, version: u32) {
-        let had_values = self.feeds.history.has_values();
-        self.feeds.history.end_version(&self.keyspace.position);
-        self.keyspace.position.version = version;
-        self.feeds.history.configure(
-            &self.settings,
-            &self.keyspace.position,
-            &mut self.sweeper.garbage,
-        );
-        // A prepared copy would bring back the events that the history has just dropped.
-        self.feeds.prepared.take_if(|_| had_values != self.feeds.history.has_values());
+        let Dataset { feeds, settings, keyspace, sweeper, .. } = self;
+        feeds.history.raise_version(settings, &keyspace.position, version, &mut sweeper.garbage);
+        keyspace.position.version = version;
     }
 
     /// Adds the next few items to the sums of their expiry steps, starting at `frontier`. The

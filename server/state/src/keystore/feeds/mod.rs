@@ -8,9 +8,9 @@ mod ring;
 
 use model::item::{Db, EventId, Stamp};
 use model::message::Audience;
-use model::settings::{Class, KeyspaceEvents};
+use model::settings::{Class, ClusterSettings, KeyspaceEvents};
 
-use crate::keystore::items::{Garbage, Keyspace};
+use crate::keystore::items::{Garbage, Keyspace, Position};
 use expiries::{Expiries, ExpirySource, Prepared, few_expiries, steps_left};
 
 pub use history::{Excerpt, Gap, History, HistoryPolicy};
@@ -75,16 +75,21 @@ impl Feeds {
     /// Returns whether the expiries up to `clock_ms` should be recorded as events. While no
     /// client reads them, large numbers are skipped because sorting them would delay writes.
     fn records_expiries(&self, source: &ExpirySource<'_>, clock_ms: u64) -> bool {
+        let is_unread = self.history.is_small() && !self.keyspace_events.is_on();
         let dues = source.deadlines.after(source.keyspace.clock_ms());
-        match self.history.is_small() && !self.keyspace_events.is_on() {
-            true => dues.take_while(|due| due.ms <= clock_ms).nth(MAX_UNWATCHED_EXPIRIES).is_none(),
-            false => self.has_expiry_events(),
-        }
+        let mut dues = dues.take_while(|due| due.ms <= clock_ms);
+        self.has_expiry_events() && !(is_unread && dues.nth(MAX_UNWATCHED_EXPIRIES).is_some())
     }
 
     /// Records the next entry's expiries in copies of the feeds, as far as the budget allows.
     #[cold]
-    pub(crate) fn prepare_expiries(&mut self, source: ExpirySource<'_>, index: u64, stamp: Stamp) {
+    pub(crate) fn prepare_expiries(
+        &mut self,
+        source: ExpirySource<'_>,
+        (settings, garbage): (&ClusterSettings, &mut Garbage),
+        index: u64,
+        stamp: Stamp,
+    ) {
         let ExpirySource { keyspace, deadlines, .. } = source;
         let steps = steps_left(source.budget);
         let prepared = self.take_prepared(index, stamp.clock_ms);
@@ -101,6 +106,11 @@ impl Feeds {
         let mut prepared = prepared.unwrap_or_else(|| {
             let mut history = self.history.clone();
             history.begin(index);
+            // The entry raises the format before its items expire, so the copy must do the same.
+            if stamp.version > keyspace.position.version {
+                let position = Position { applied: index, ..keyspace.position.clone() };
+                history.raise_version(settings, &position, stamp.version, garbage);
+            }
             let expiries = Expiries::new(&keyspace.position, self.keyspace_events, index, stamp);
             let ring = if expiries.events.is_on() { self.ring.clone() } else { Ring::default() };
             Box::new(Prepared { history, ring, expiries })

@@ -96,10 +96,15 @@ impl Keystore {
             let cost = self.data.advance_frontier(frontier);
             self.data.budget.spend(cost);
         }
-        let Dataset { keyspace, indexes, feeds, budget, .. } = &mut self.data;
+        let Dataset { keyspace, indexes, feeds, budget, settings, sweeper, .. } = &mut self.data;
         if indexes.deadlines.next_ms().is_some_and(|next_ms| next_ms <= command.clock_ms) {
             let source = ExpirySource { keyspace, deadlines: &indexes.deadlines, budget };
-            feeds.prepare_expiries(source, index, command.stamp());
+            feeds.prepare_expiries(
+                source,
+                (settings, &mut sweeper.garbage),
+                index,
+                command.stamp(),
+            );
         }
         self.data.budget.remaining(WorkShare::Applying) > 0
     }

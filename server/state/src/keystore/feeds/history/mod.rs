@@ -274,8 +274,6 @@ impl History {
     pub(crate) fn replace_with(&mut self, mut copy: History, garbage: &mut Garbage) {
         // The sweep may have added versions since the copy was made.
         copy.versions = std::mem::take(&mut self.versions);
-        // The entry may have raised the format version since the copy was made.
-        copy.defers_hashes = self.defers_hashes;
         (copy.retention, copy.limit_bytes) = (self.retention, self.limit_bytes);
         std::mem::replace(self, copy).discard(garbage);
     }

@@ -95,11 +95,18 @@ impl History {
         }
     }
 
-    /// Notes that the cluster is about to leave the format version of `position`.
-    pub(crate) fn end_version(&mut self, position: &Position) {
+    /// Changes from the format version of `position` to `version`, which may drop all events.
+    pub(crate) fn raise_version(
+        &mut self,
+        settings: &ClusterSettings,
+        position: &Position,
+        version: u32,
+        garbage: &mut Garbage,
+    ) {
         if self.policy().is_some_and(|it| position.version < it.records_watches_since) {
             self.inherit(position);
         }
+        self.configure(settings, &Position { version, ..position.clone() }, garbage);
     }
 
     fn inherit(&mut self, position: &Position) {

@@ -312,8 +312,8 @@ impl History {
         let has_lost_tree = old.tree.is_some() && next.is_some_and(|next| next.tree().is_none());
         let is_same = old.cas == token && !has_lost_tree;
         // If this entry alone has exceeded the size limit, another version would only push out one
-        // that the same entry added.
-        if is_same || self.versions.added_bytes > max_bytes {
+        // that the same entry added. But until the entry commits, watchers must lose nothing to it.
+        if is_same || (self.versions.added_bytes > max_bytes && !self.staged.is_on) {
             return 0;
         }
         let bytes = old.tree.map_or(old.value.len(), |tree| tree.totals().bytes);
