@@ -415,6 +415,10 @@ impl World {
         self.end_jobs();
         self.note_pops_in_doubt();
         self.note_histories();
+        // A leader may have executed entries that are not committed yet.
+        for process in self.hosts.iter_mut().filter_map(|host| host.process.as_mut()) {
+            process.replica.driver_mut().keystore_mut().rewind();
+        }
         match self.verdict() {
             Ok(counts) => self.counts = counts,
             Err(violation) => self.out.watch.fail(violation),
