@@ -139,7 +139,10 @@ impl Disaster {
                 // Another operator may complete the removal, and give the number to a new shard.
                 let is_removed = removes
                     && deployment.directory().get(&shard).is_some_and(|it| *it != self.victim);
-                if is_removed || self.operator.advance(deployment, start) {
+                if is_removed
+                    || self.retire_needless_copy(deployment)
+                    || self.operator.advance(deployment, start)
+                {
                     (self.phase, self.operator) = (Phase::AcceptingLoss, Persistence::default());
                     deployment.successor = None;
                     self.start_original(deployment);
@@ -149,6 +152,20 @@ impl Disaster {
             Phase::Repaired => {}
         }
         self.phase == Phase::Repaired && self.original_stops_at.is_none()
+    }
+
+    /// Gives up the lost shard's copy if another operator has removed that shard, and returns whether
+    /// that is so. `store shards form` would refuse the copy as a new shard, because it has keys.
+    fn retire_needless_copy(&self, deployment: &mut Deployment) -> bool {
+        let Some((copy, _)) = deployment.successor else { return false };
+        let cluster = &deployment.network.clusters[copy];
+        let is_needless = cluster.layout().is_some_and(|it| it.stage == Stage::Suspended)
+            && !deployment.directory().contains_key(&self.shard)
+            && cluster.keystore().size(0).items > 0;
+        if is_needless {
+            deployment.retire(copy);
+        }
+        is_needless
     }
 
     fn start_original(&mut self, deployment: &mut Deployment) {
