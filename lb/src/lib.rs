@@ -15,6 +15,7 @@
 //! | [`config`] | the options of a load balancer |
 //! | [`cluster`] | servers, the leader and events; the rules for bootstrap and discovery |
 //! | [`routing`] | routing of client requests to servers, and of the replies back |
+//! | [`forwarding`] | the choice of the shard for each client request |
 //! | [`balancer`] | forming the cluster, admitting servers and failover |
 //! | [`stats`] | the state of the cluster, for `stats` and `store status` |
 //! | `runtime` | [`run`]: links, the clock, the disk and the client port |
@@ -22,6 +23,7 @@
 pub mod balancer;
 pub mod cluster;
 pub mod config;
+pub mod forwarding;
 pub mod routing;
 mod runtime;
 pub mod stats;

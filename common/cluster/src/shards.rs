@@ -33,6 +33,20 @@ pub struct ShardReport {
     /// The ranges of slots that the shard owns. Each has an *epoch*, a version number: if two
     /// shards claim a slot, the claim with the higher epoch is newer.
     pub grants: Vec<Grant>,
+    /// The [version](Layout::version) of the layout that has these grants, or 0 if the shard does not
+    /// take [forwarded](Layout::forwards) requests yet.
+    #[serde(default)]
+    pub layout_version: u64,
+    /// The owners of all database slots, as far as the shard knows. A shard that is being upgraded
+    /// learns them from here all at once.
+    #[serde(default)]
+    pub databases: Vec<Grant>,
+    /// Whether database 0 is [whole](Layout::is_whole), as far as the shard knows.
+    #[serde(default)]
+    pub is_whole: bool,
+    /// Whether all servers and load balancers of the shard support forwarding.
+    #[serde(default)]
+    pub is_upgraded: bool,
     /// The state of the shard's slot moves.
     pub moves: MoveStatus,
     /// The number of serving hosts, which are the first ones in `member.hosts`.
@@ -114,8 +128,12 @@ pub struct ShardStatus {
     pub is_own: bool,
     /// Whether the shard serves its slots.
     pub state: ShardState,
-    /// The slots that the shard owns.
+    /// The hash slots that the shard owns.
     pub slots: Vec<SlotRange>,
+    /// The ranges of the numbers of the whole databases that the shard owns. They include database 0
+    /// only while that is whole.
+    #[serde(default)]
+    pub databases: Vec<SlotRange>,
     /// The state of the shard's slot moves.
     pub moves: MoveStatus,
     /// The client addresses of the shard's load balancers, starting with the master.

@@ -72,6 +72,15 @@ pub struct Batch {
     /// predecessor's place in the log. If this batch cannot be logged after that place, it must be
     /// [given back](Batch::defer_all).
     pub follows: Option<LogPosition>,
+    /// The [version](model::shards::Layout::version) of the layout by which a load balancer has
+    /// chosen this batch's shard, or 0. If the shard has another layout, it executes nothing and
+    /// [gives the batch back](Batch::defer_all).
+    pub layout_version: u64,
+    /// Whether the origin submits the batch again at once if it is given back. A connection does,
+    /// but clears this flag then, so that it does not keep doing so in a busy loop.
+    pub is_resubmitted: bool,
+    /// The refusals with which all requests were [failed](Batch::fail), if they were.
+    failure: Option<Failure>,
     /// Whether the origin is waiting for the batch's [place in the log](Batch::report_place).
     pub(crate) wants_place: bool,
     /// The time limit for the reply.
@@ -180,6 +189,8 @@ pub struct FinishedBatch {
     pub rest: DeferredRequests,
     /// How long the batch spent in each kind of wait.
     pub waits: WaitTimes,
+    /// The refusals with which all requests were [failed](Batch::fail), if they were.
+    pub failure: Option<Failure>,
     /// Whether the service finished the batch normally. False if the batch was dropped.
     pub complete: bool,
 }
@@ -252,6 +263,9 @@ impl Batch {
             is_direct: false,
             waits_for_disk: true,
             follows: None,
+            layout_version: 0,
+            is_resubmitted: false,
+            failure: None,
             wants_place: false,
             reply_timeout: REQUEST_DEADLINE,
             rest: DeferredRequests::default(),
@@ -266,6 +280,32 @@ impl Batch {
     /// Creates a batch that nobody waits for. Its replies stay in `out`.
     pub fn detached(requests: Vec<Request>) -> Box<Self> {
         Batch::new(requests, BytesMut::new(), 0, return_channel().0)
+    }
+
+    /// Creates a batch with which a load balancer carries out a part of this one at some shard. It
+    /// waits as long as this batch does, and passes receipts on to this batch's origin.
+    pub fn part(&self, requests: Vec<Request>, bytes: usize) -> (Box<Batch>, FinishedFuture) {
+        struct PartOrigin(Arc<dyn BatchOrigin>, Option<Arc<dyn BatchOrigin>>);
+
+        impl BatchOrigin for PartOrigin {
+            fn finish(&self, finished: FinishedBatch) {
+                self.0.finish(finished);
+            }
+
+            fn take_receipt(&self, receipt: &KeysReply) -> bool {
+                self.1.as_ref().is_some_and(|origin| origin.take_receipt(receipt))
+            }
+        }
+
+        let (mut origin, finished) = return_channel();
+        if matches!(requests[..], [Request::Poll(_)]) {
+            origin = Arc::new(PartOrigin(origin, self.origin.clone()));
+        }
+        let mut part = Batch::new(requests, BytesMut::new(), bytes, origin);
+        (part.waited, part.reply_timeout) = (self.waited, self.reply_timeout);
+        (part.waits_for_disk, part.lapses_after) = (self.waits_for_disk, self.lapses_after);
+        (part.interest, part.outage_wait) = (self.interest.clone(), self.outage_wait.clone());
+        (part, finished)
     }
 
     /// Sets the write ids that the client assigned.
@@ -465,6 +505,7 @@ impl Batch {
                 out: std::mem::take(&mut self.out),
                 rest: std::mem::take(&mut self.rest),
                 waits,
+                failure: self.failure,
                 complete: complete && !is_broken,
             });
         }
@@ -561,6 +602,7 @@ impl Batch {
     /// server get their normal reply. For example, an error in response to `quit` would be one
     /// reply too many.
     pub fn fail(&mut self, positions: Range<usize>, failure: Failure) {
+        self.failure = (positions == (0..self.requests.len())).then_some(failure);
         for position in positions {
             let mut responder = self.responder(position);
             responder.send(match responder.request.kind() {

@@ -211,6 +211,8 @@ impl<'k, I: Iterator<Item = &'k [u8]>> Prefetcher<I> {
 /// | `TooManySessions` | no | without a session |
 /// | `OutcomeUnknown` | yes | with the same IDs |
 /// | `SessionOver` | yes | no, because it could take effect twice |
+/// | `OtherShard` | no | at a load balancer |
+/// | `NotServing`, `Moving`, `Sharded` | no | no, until the shard has changed |
 /// | `TooLarge`, `OutOfMemory`, `ReplyTooLarge`, `NotUpgraded` | see the reply | no, same result |
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Refusal {
@@ -242,9 +244,15 @@ pub enum Refusal {
     ReplyTooLarge,
     /// A server in the cluster runs a release that does not support transactions.
     NotUpgraded,
-    /// The cluster is a [shard](crate::shards), and shards do not support memcached commands or
-    /// watches.
+    /// The cluster is a [shard](crate::shards) that supports neither memcached commands nor watches,
+    /// because its deployment is not completely upgraded.
     Sharded,
+    /// The request has reached a server's own port, and the server's shard does not serve its keys.
+    OtherShard,
+    /// The shard serves no keys, or lacks those of the request, until an operator has acted.
+    NotServing,
+    /// The write would delete many keys, some of which are moving between shards.
+    Moving,
 }
 
 impl Refusal {
@@ -272,7 +280,10 @@ impl Refusal {
             | Refusal::OutOfMemory
             | Refusal::ReplyTooLarge
             | Refusal::NotUpgraded
-            | Refusal::Sharded => false,
+            | Refusal::Sharded
+            | Refusal::OtherShard
+            | Refusal::NotServing
+            | Refusal::Moving => false,
         }
     }
 }

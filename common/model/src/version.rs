@@ -73,6 +73,10 @@ pub const DEPARTURES: u32 = 9;
 /// The first version whose load balancers reply to the dashboards of other shards.
 pub const SHARD_OVERVIEWS: u32 = 9;
 
+/// The first version whose shards have all databases, and whose load balancers
+/// [forward](crate::shards::Layout::forwards) requests to other shards.
+pub const FORWARDING: u32 = 9;
+
 /// The range of format versions that a program supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Versions {

@@ -267,6 +267,7 @@ impl Balancer {
             certificate_gap: certificate,
             peer: self.cluster_settings().0.recorded_layout().map(|_| self.settings.peer),
             unreached_shards: self.unreached_shards(),
+            forwards: self.cluster_settings().0.recorded_layout().is_some(),
             announcement: self.client_view.announcement.clone(),
         }
     }

@@ -27,6 +27,7 @@ mod operator;
 mod persistence;
 mod settings;
 mod shard_contacts;
+mod shard_directory;
 mod shard_events;
 mod shard_gate;
 mod shards;
@@ -59,6 +60,7 @@ use operator::Operators;
 use persistence::Persistence;
 use settings::KnownSettings;
 use shard_contacts::ShardReplies;
+use shard_directory::DirectoryCache;
 use shard_events::ShardHistory;
 use shard_gate::ShardGate;
 use shards::ShardTracker;
@@ -91,6 +93,7 @@ pub struct Balancer {
     master_tracker: MasterTracker,
     shard_tracker: ShardTracker,
     shard_gate: ShardGate,
+    directory_cache: DirectoryCache,
     shard_replies: ShardReplies,
     client_view: ClientView,
     shard_history: ShardHistory,
@@ -124,6 +127,7 @@ impl Balancer {
             master_tracker: MasterTracker::default(),
             shard_tracker: ShardTracker::default(),
             shard_gate: ShardGate::default(),
+            directory_cache: DirectoryCache::default(),
             shard_replies: ShardReplies::new(),
             client_view: ClientView::default(),
             shard_history: ShardHistory::default(),

@@ -48,7 +48,7 @@ impl Balancer {
         ids.filter(|id| *id != layout.own && !self.reaches(*id)).collect()
     }
 
-    fn reaches(&self, shard: ShardId) -> bool {
+    pub(super) fn reaches(&self, shard: ShardId) -> bool {
         self.shard_replies.get(&shard).is_some_and(|at| self.now < *at + GREETING_TIMEOUT)
     }
 }

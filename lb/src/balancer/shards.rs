@@ -20,7 +20,7 @@ use std::time::Duration;
 use base::telemetry::counts::Counted;
 use cluster::control::Role;
 use cluster::shards::{Greeting, MoveStatus, ShardReport, ShardState, ShardStatus, ShardUsage};
-use model::shards::{Host, Layout, Member, ShardId, Stage};
+use model::shards::{Host, Layout, Member, SLOTS, ShardId, Stage};
 
 use super::Balancer;
 
@@ -160,7 +160,8 @@ impl Balancer {
             let mut member = report.member.clone();
             member.hosts.truncate(report.live_hosts.max(1));
             layout.learn(&member);
-            report.grants.iter().for_each(|grant| layout.learn_grant(*grant));
+            layout.learn_grants(&report.grants);
+            layout.is_whole &= report.is_whole;
         }
         let (mut hosts, live_hosts) = self.own_hosts();
         hosts.truncate(live_hosts);
@@ -188,8 +189,12 @@ impl Balancer {
         };
         let others = reports.iter().map(|report| &report.member).filter(is_news);
         others.chain(&self.shard_gate.successor).for_each(|member| layout.learn(member));
+        self.assign_databases(&mut layout);
+        // The database slots get their owners all at once, and only in an upgraded cluster.
+        let forwards = layout.forwards();
         let grants = reports.iter().flat_map(|report| &report.grants);
-        grants.for_each(|grant| layout.learn_grant(*grant));
+        layout.learn_grants(grants.filter(|grant| forwards || grant.range.last < SLOTS));
+        layout.is_whole &= reports.iter().all(|report| report.is_whole);
         if !shard.is_replica() {
             layout.members[usize::from(layout.own) - 1].hosts = self.own_hosts().0;
             layout.members[usize::from(layout.own) - 1].client_info = self.client_info(recorded);
@@ -203,8 +208,8 @@ impl Balancer {
         };
         let is_same =
             layout.members.iter().map(essentials).eq(recorded.members.iter().map(essentials));
-        (!is_same || layout.stage != recorded.stage || layout.slots != recorded.slots)
-            .then_some(layout)
+        let placement = |it: &Layout| (it.stage, it.slots.clone(), it.is_whole);
+        (!is_same || placement(&layout) != placement(recorded)).then_some(layout)
     }
 
     /// Describes all shards for the status. Returns nothing if the cluster has no layout.
@@ -212,19 +217,20 @@ impl Balancer {
         let Some(recorded) = self.cluster_settings().0.recorded_layout() else { return Vec::new() };
         let own = self.own_report(recorded);
         let shown =
-            |it: &Member| (recorded.is_established() && !it.is_removed) || it.id == recorded.own;
-        let Layout { members, slots, .. } = self.current_layout(recorded);
-        let statuses = members.into_iter().filter(shown).map(|member| {
+            |it: &&Member| (recorded.is_established() && !it.is_removed) || it.id == recorded.own;
+        let layout = self.current_layout(recorded);
+        let statuses = layout.members.iter().filter(shown).map(|member| {
             let is_own = member.id == recorded.own;
             let heard = self.shard_tracker.reports.get(&member.id);
             let heard = heard.filter(|(at, _)| self.now < *at + UNREACHABLE_AFTER);
             let report = if is_own { Some(&own) } else { heard.map(|(_, report)| report) };
             ShardStatus {
                 id: member.id,
-                cluster: member.cluster,
+                cluster: member.cluster.clone(),
                 is_own,
                 state: report.map_or(ShardState::Unreachable, |report| report.state),
-                slots: slots.slots_of(member.id).ranges().to_vec(),
+                slots: layout.slots.slots_of(member.id).hash_slots().ranges().to_vec(),
+                databases: layout.databases_of(member.id),
                 moves: report.map_or_default(|report| report.moves.clone()),
                 hosts: member.hosts.iter().map(|host| host.client).collect(),
                 usage: report.map(|report| report.usage),
@@ -303,9 +309,11 @@ impl Balancer {
                 client_info: self.client_info(layout),
                 ..layout.own_member().clone()
             },
-            grants: Vec::from_iter(
-                layout.slots.grants().iter().filter(|it| it.shard == layout.own).copied(),
-            ),
+            grants: layout.own_grants(),
+            layout_version: if layout.forwards() { layout.version() } else { 0 },
+            databases: layout.slots.database_grants(),
+            is_whole: layout.is_whole,
+            is_upgraded: self.is_upgraded(),
             moves: MoveStatus::new(layout, newest.and_then(|report| report.slot_move.clone())),
             live_hosts,
             is_cut_off: self.shard().is_down,

@@ -156,8 +156,13 @@ impl Job {
     }
 
     /// Returns the requests of the routed slice.
-    pub(super) fn slice(&self) -> &[Request] {
+    pub fn slice(&self) -> &[Request] {
         &self.batch.requests[self.cursor..self.end]
+    }
+
+    /// See [`Batch::layout_version`].
+    pub fn layout_version(&self) -> u64 {
+        self.batch.layout_version
     }
 
     pub(super) fn slice_length(&self) -> u64 {

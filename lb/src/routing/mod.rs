@@ -36,6 +36,7 @@
 mod job;
 mod path;
 mod reads;
+mod relay;
 mod routes;
 #[cfg(test)]
 mod tests;
@@ -64,6 +65,7 @@ use routes::ReadServerChooser;
 
 pub use job::{Job, advance_jobs};
 pub use path::Path;
+pub use relay::{RelayedOutcome, relayed_outcome};
 pub(crate) use routes::Quorum;
 pub use routes::Routes;
 pub use wire::Wire;
@@ -209,6 +211,11 @@ impl<W: Wire> Router<W> {
         }
         self.open_session(now);
         self.unpark(now);
+    }
+
+    /// Returns whether any server can take requests.
+    pub fn has_route(&self) -> bool {
+        self.link_for_writes().is_some()
     }
 
     /// Returns the link to which writes are currently sent.
@@ -422,7 +429,7 @@ impl<W: Wire> Router<W> {
 
         // Use the first method that applies: a direct call to a server in this process, the fast
         // path for plain reads at the leader, or an ordinary frame.
-        let sent = if link.send_directly(number, ids, job.slice(), job.bytes()) {
+        let sent = if link.send_directly(number, ids, &job) {
             job.send_mode = SendMode::Normal;
             Ok(())
         } else if self.routes.is_quorum_leader(over) && job.is_plain_read() {

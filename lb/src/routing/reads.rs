@@ -96,6 +96,7 @@ impl Reads {
         let mut fits = || {
             frame.clear();
             head(frame);
+            forward::encode_layout_version(job.layout_version(), frame);
             forward::encode_requests(job.slice(), frame);
             frame.len() <= MAX_DATAGRAM_BYTES
         };

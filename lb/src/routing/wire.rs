@@ -1,9 +1,11 @@
 //! The interface through which the router sends frames on a link.
 
 use bytes::{BufMut, BytesMut};
-use cluster::forward::{PendingBatch, encode_requests, encode_requests_shared};
+use cluster::forward::{
+    PendingBatch, encode_layout_version, encode_requests, encode_requests_shared,
+};
 use model::limits::{MAX_LARGE_IN_FLIGHT_BYTES, MIN_SHARED_VALUE_BYTES};
-use model::request::{Request, WriteIds};
+use model::request::WriteIds;
 use protocol::Replies;
 use transport::SendError;
 
@@ -37,10 +39,9 @@ pub trait Wire {
     /// frames. The server executes only one of the two copies.
     fn repeat(&self, _frame: &[u8]) {}
 
-    /// Hands the requests, whose total size is `_bytes`, to the server if it runs in this process,
-    /// and returns whether it does. The reply is delivered to
+    /// Hands the slice to the server if it runs in this process, and returns whether it does. The reply is delivered to
     /// [`Router::handle_direct_reply`](super::Router::handle_direct_reply).
-    fn send_directly(&self, _number: u64, _: WriteIds, _: &[Request], _bytes: usize) -> bool {
+    fn send_directly(&self, _number: u64, _: WriteIds, _: &Job) -> bool {
         false
     }
 }
@@ -55,11 +56,13 @@ pub(super) fn send_slice(
     if job.bytes() > MAX_LARGE_IN_FLIGHT_BYTES.min(job.slice().len() * MIN_SHARED_VALUE_BYTES) {
         let mut frame = Replies::default();
         head(&mut frame.text);
+        encode_layout_version(job.layout_version(), &mut frame.text);
         encode_requests_shared(job.slice(), &mut frame);
         return link.send_long(frame);
     }
     link.send(|out| {
         head(out);
+        encode_layout_version(job.layout_version(), out);
         encode_requests(job.slice(), out);
     })
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use base::os::sync::locked;
 use base::os::time::unix_ms;
 use cluster::control::{LbPort, OrderOutcome, Save};
+use cluster::discovery::ServerList;
 use cluster::status::Routing;
 use cluster::status::{Status, json_statistics};
 use frontend::stats::{Stats, resets};
@@ -27,6 +28,7 @@ use model::request::Request;
 use model::response::{Response, Statistics};
 use model::shards::{Announcement, Layout, ShardId};
 use protocol::resp::{Shard, ShardHealth};
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use transport::Endpoint;
@@ -34,8 +36,10 @@ use transport::backups::{RdbRelay, choose_servers};
 
 use super::sentinel::Sentinel;
 use super::server_link::ServerLink;
+use super::shard_links::ShardRouters;
 use crate::balancer::Balancer;
 use crate::config::Policy;
+use crate::forwarding::{Forwarded, Forwarder, Shards};
 use crate::routing::{Job, Path, Router, Routes, advance_jobs};
 use crate::stats;
 
@@ -43,6 +47,12 @@ use crate::stats;
 pub(crate) struct ClientPort {
     pub(crate) balancer: Arc<Mutex<Balancer>>,
     router: Mutex<Router<ServerLink>>,
+    pub(super) forwarder: Arc<Forwarder>,
+    pub(super) shard_routers: ShardRouters,
+    /// This port, for the tasks that it spawns.
+    this: Weak<ClientPort>,
+    /// The runtime for such a task, if its batch comes from a thread without one.
+    runtime: Handle,
     pub(super) direct: Option<Arc<Direct>>,
     /// The numbers of reads and of writes that bypassed the router and went to a lone server in
     /// this process.
@@ -64,6 +74,40 @@ pub(crate) struct ClientPort {
 
 impl Service for ClientPort {
     fn call(&self, batch: Box<Batch>) {
+        match self.forwarder.route(|| self.now(), batch) {
+            Forwarded::Own(batch) => self.call_own_cluster(batch),
+            Forwarded::Other(shard, batch) => self.shard_routers.send(self, shard, batch),
+            Forwarded::Task(task) => {
+                let Some(port) = self.this.upgrade() else { return };
+                let runtime = Handle::try_current().unwrap_or_else(|_| self.runtime.clone());
+                runtime.spawn(async move { task.run(&*port).await });
+            }
+            Forwarded::Returned => {}
+        }
+    }
+}
+
+impl Shards for ClientPort {
+    fn send(&self, shard: ShardId, batch: Box<Batch>) {
+        match self.forwarder.directory().is_some_and(|directory| directory.own() != shard) {
+            true => self.shard_routers.send(self, shard, batch),
+            false => self.call_own_cluster(batch),
+        }
+    }
+
+    fn now(&self) -> Duration {
+        ClientPort::now(self)
+    }
+
+    fn sleep(&self, time: Duration) -> impl Future<Output = ()> + Send {
+        tokio::time::sleep(time)
+    }
+}
+
+impl ClientPort {
+    /// Sends a batch to the servers of this load balancer's own cluster.
+    #[inline]
+    pub(super) fn call_own_cluster(&self, batch: Box<Batch>) {
         let direct = self.direct.as_deref().filter(|_| !self.holds_clients.load(Ordering::Relaxed));
         match Path::of(batch, direct.and_then(Direct::lone_server)) {
             Path::Direct(server, batch) => {
@@ -72,13 +116,22 @@ impl Service for ClientPort {
                 count.fetch_add(batch.requests.len() as u64, Ordering::Relaxed);
                 server.call(batch);
             }
-            Path::Routed(batch) => {
-                let now = self.now();
-                let deadline = now + batch.time_left();
-                self.advance_jobs(now, Some(Job::new(batch, deadline)));
-            }
+            Path::Routed(batch) => self.route(batch),
             Path::Returned => {}
         }
+    }
+
+    /// Hands a batch to the router for this load balancer's own cluster.
+    #[inline]
+    pub(super) fn route(&self, batch: Box<Batch>) {
+        let now = self.now();
+        let deadline = now + batch.time_left();
+        self.advance_jobs(now, Some(Job::new(batch, deadline)));
+    }
+
+    /// Returns whether any server of this load balancer's own cluster can take requests.
+    pub(super) fn has_route(&self) -> bool {
+        locked(&self.router).has_route()
     }
 }
 
@@ -130,19 +183,25 @@ impl fmt::Debug for ClientPort {
 }
 
 impl ClientPort {
+    /// Creates a port. `direct` is the channel to a server that may run in the same process.
     pub(crate) fn new(
         balancer: Arc<Mutex<Balancer>>,
         policy: Policy,
         started: Instant,
         counters: Arc<Counters>,
         port: u16,
-    ) -> Self {
+        direct: Option<Arc<Direct>>,
+    ) -> Arc<Self> {
         let router = Mutex::new(Router::new(policy, rand::random()));
         let timer_deadline_us = AtomicU64::new(u64::MAX);
-        ClientPort {
+        Arc::new_cyclic(|this| ClientPort {
             balancer,
             router,
-            direct: None,
+            forwarder: Arc::new(Forwarder::new(rand::random())),
+            shard_routers: ShardRouters::default(),
+            this: this.clone(),
+            runtime: Handle::current(),
+            direct,
             unrouted: Default::default(),
             holds_clients: AtomicBool::new(false),
             timer_deadline_us,
@@ -151,12 +210,7 @@ impl ClientPort {
             started,
             counters,
             port,
-        }
-    }
-
-    /// Sets the direct channel to a server that may run in the same process.
-    pub(crate) fn with_direct(self, direct: Option<Arc<Direct>>) -> Self {
-        ClientPort { direct, ..self }
+        })
     }
 
     /// Returns whether ticks may be slowed down, which is the case if the only server runs in this
@@ -164,6 +218,7 @@ impl ClientPort {
     pub(crate) fn may_slow_ticks(&self) -> bool {
         self.direct.as_deref().and_then(Direct::lone_server).is_some()
             && self.routing().waiting_parked == 0
+            && self.shard_routers.are_idle()
     }
 
     /// See [`Router::expects_late_replies`].
@@ -210,6 +265,14 @@ impl ClientPort {
 
     pub(super) fn now(&self) -> Duration {
         self.started.elapsed()
+    }
+
+    /// Passes the balancer's directory on to the forwarder, if it has changed.
+    pub(super) fn update_directory(&self) {
+        let mut balancer = self.balancer();
+        if balancer.update_directory() {
+            self.forwarder.set_directory(self.now(), balancer.directory());
+        }
     }
 
     /// Records whether the balancer [holds clients](Balancer::holds_clients).
@@ -277,9 +340,17 @@ impl ClientPort {
     }
 
     /// Answers a request that only a load balancer can answer.
-    fn answer_locally(&self, to: &mut Responder<'_>) {
+    pub(super) fn answer_locally(&self, to: &mut Responder<'_>) {
         let request = to.request;
+        let of_shard = || ServerList::of_shard(self.balancer().cluster_settings().0);
         match request {
+            Request::Discover { elasticache } if let Some(list) = of_shard() => {
+                to.send(if *elasticache {
+                    list.response()
+                } else {
+                    Response::Servers(&list.servers)
+                });
+            }
             Request::Discover { elasticache: true } => {
                 let mut list = self.balancer().server_list();
                 list.servers = self.reachable(list.servers);

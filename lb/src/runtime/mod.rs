@@ -163,8 +163,8 @@ async fn serve(
 
     // Create the client port's service. The HTTP port uses it too.
     let counters = port_config.counters.clone();
-    let port = ClientPort::new(balancer.clone(), config.policy, started, counters, client.port());
-    let port = Arc::new(port.with_direct(config.direct));
+    let (policy, direct) = (config.policy, config.direct);
+    let port = ClientPort::new(balancer.clone(), policy, started, counters, client.port(), direct);
     let _timer = AbortOnDropHandle::new(tokio::spawn(port.clone().run_timer()));
     access.set_servers(client_port::KnownServers(Arc::downgrade(&port), endpoint.clone()));
     port_config.rdb_source = Some(port.clone().rdb_source(endpoint.clone()));
@@ -309,6 +309,7 @@ impl EventLoop {
                     // Stop the router on the last tick before the drain time ends.
                     if drains_since.take_if(|it| it.elapsed() + TICK >= self.drain_time()).is_some() {
                         self.port.with_router(|now, router| router.handle_stop(now));
+                        self.port.shard_routers.stop(&self.port);
                     }
                     self.tick();
                 }
@@ -326,6 +327,7 @@ impl EventLoop {
     fn tick(&mut self) {
         self.handle(Input::Tick);
         self.port.with_router(|now, router| router.handle_tick(now));
+        self.shard_links.tick();
     }
 
     /// Reports the shutdown `state` to the servers, or `Restarting` if another process will take
@@ -433,6 +435,9 @@ impl EventLoop {
         let (settings, are_newest) = balancer.cluster_settings();
         let settings = Arc::clone(settings);
         self.port.set_holds_clients(balancer.holds_clients());
+        if balancer.update_directory() {
+            self.port.forwarder.set_directory(self.started.elapsed(), balancer.directory());
+        }
         let cluster = balancer.cluster();
         drop(balancer);
 

@@ -5,17 +5,17 @@ use std::sync::{Arc, Weak};
 
 use bytes::BytesMut;
 use cluster::control::Party;
-use cluster::forward::ForwardReply;
+use cluster::forward::{ForwardReply, PendingBatch};
 use cluster::ids::FolderId;
 use frontend::{Batch, BatchOrigin, Direct, FinishedBatch};
+use model::request::WriteIds;
 use model::request::poll::KeysReply;
-use model::request::{Request, WriteIds};
 use protocol::Replies;
 use transport::{Lane, Link, SendError};
 
 use super::client_port::ClientPort;
 use crate::cluster::registry::LinkId;
-use crate::routing::Wire;
+use crate::routing::{Job, Wire};
 
 pub(crate) struct ServerLink {
     id: LinkId,
@@ -57,19 +57,15 @@ impl Wire for ServerLink {
     }
 
     #[inline]
-    fn send_directly(
-        &self,
-        number: u64,
-        ids: WriteIds,
-        requests: &[Request],
-        bytes: usize,
-    ) -> bool {
+    fn send_directly(&self, number: u64, ids: WriteIds, job: &Job) -> bool {
         let Some((direct, folder)) = &self.direct else { return false };
         let Some(server) = direct.server().filter(|it| it.dir_id() == *folder) else {
             return false;
         };
         let origin = Arc::new(DirectOrigin { link: self.id, number, port: self.port.clone() });
-        server.forward(number, ids, Batch::new(requests.to_vec(), BytesMut::new(), bytes, origin));
+        let mut batch = Batch::new(job.slice().to_vec(), BytesMut::new(), job.bytes(), origin);
+        batch.layout_version = job.layout_version();
+        server.forward(number, ids, batch);
         true
     }
 }

@@ -60,6 +60,10 @@ pub struct ListedLb {
     /// the messages for those shards.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreached_shards: Vec<model::shards::ShardId>,
+    /// Whether the load balancer can forward requests to other shards. Set only if the cluster has a
+    /// shard layout.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forwards: bool,
     /// How clients reach the load balancer, if not at `client`.
     #[serde(default, skip_serializing_if = "Announcement::is_empty")]
     pub announcement: Announcement,

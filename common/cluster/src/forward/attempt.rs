@@ -112,7 +112,8 @@ impl AttemptOutcome {
             | Refusal::NotLogged
             | Refusal::DataDiffer
             | Refusal::Busy
-            | Refusal::TooManySessions => Some(AttemptOutcome::NotExecuted),
+            | Refusal::TooManySessions
+            | Refusal::OtherShard => Some(AttemptOutcome::NotExecuted),
             Refusal::SessionUnknown => Some(AttemptOutcome::SessionUnknown),
             Refusal::SessionOver => Some(AttemptOutcome::SessionOver),
             Refusal::OutcomeUnknown => Some(AttemptOutcome::Lost),
@@ -120,7 +121,9 @@ impl AttemptOutcome {
             | Refusal::OutOfMemory
             | Refusal::ReplyTooLarge
             | Refusal::NotUpgraded
-            | Refusal::Sharded => None,
+            | Refusal::Sharded
+            | Refusal::NotServing
+            | Refusal::Moving => None,
         }
     }
 

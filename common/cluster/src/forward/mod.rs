@@ -58,10 +58,15 @@ pub use mandate::{Confirmation, Mandate};
 pub use model::request::WriteIds;
 pub use parking::ParkingLot;
 pub use requests::{
-    DecodeError, EncodedWrites, decode_batch, decode_requests, encode_requests,
-    encode_requests_shared,
+    DecodeError, DecodedBatch, EncodedWrites, decode_batch, decode_requests, encode_layout_version,
+    encode_requests, encode_requests_shared,
 };
 pub use session::{AssignError, Session};
+
+/// The bit of a batch's layout version that makes the batch a *probe*. A shard executes nothing of a
+/// probe. It gives the batch back, unless it has already applied one of its writes. It then repeats
+/// the reply if the batch has one request, and reports an unknown outcome if it has several.
+pub const PROBE: u64 = 1 << 63;
 
 /// A batch that waits in a forwarder.
 pub trait PendingBatch {

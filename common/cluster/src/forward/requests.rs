@@ -4,10 +4,13 @@
 //! receives their fields rather than their text:
 //!
 //! ```text
-//! batch    = count:u32 request*
+//! batch    = [0xffffffff:u32 layout_version:u64] count:u32 request*
 //! request  = kind:u8 fields        (the highest bit of `kind` means noreply or silent)
 //! value    = length:u32 bytes
 //! ```
+//!
+//! Only a batch for a shard has a [layout version](model::shards::Layout::version), and only since
+//! format 9.
 //!
 //! The fields depend on the kind of request. A field without a type is a `value`, and a field in
 //! brackets is optional:
@@ -149,6 +152,18 @@ pub enum DecodeError {
         /// The number of bytes.
         usize,
     ),
+}
+
+/// Stands in place of the count of a batch that begins with a layout version.
+const HAS_LAYOUT_VERSION: u32 = u32::MAX;
+
+/// Encodes the layout version of a batch, unless it is 0. The caller appends the encoded requests.
+#[inline]
+pub fn encode_layout_version(version: u64, out: &mut impl BufMut) {
+    if version != 0 {
+        out.put_u32_le(HAS_LAYOUT_VERSION);
+        out.put_u64_le(version);
+    }
 }
 
 /// Encodes a batch. Values must be shorter than 4 GiB, which the parser ensures.
@@ -304,12 +319,29 @@ fn put_value(value: &[u8], out: &mut impl BufMut) {
 
 /// Decodes a batch from [`encode_requests`]. Keys and values are slices of `frame`.
 pub fn decode_requests(frame: Bytes) -> Result<Vec<Request>, DecodeError> {
-    decode_batch(frame).map(|(requests, _)| requests)
+    decode_batch(frame).map(|batch| batch.requests)
 }
 
-/// Like [`decode_requests`], but also returns the writes in their encoded form.
-pub fn decode_batch(mut frame: Bytes) -> Result<(Vec<Request>, EncodedWrites), DecodeError> {
-    let count = frame.try_get_u32_le().map_err(|_| DecodeError::Short(0))?;
+/// A decoded batch.
+#[derive(Debug)]
+pub struct DecodedBatch {
+    /// The requests.
+    pub requests: Vec<Request>,
+    /// The writes among them, in their encoded form.
+    pub writes: EncodedWrites,
+    /// The version that [`encode_layout_version`] has written, or 0.
+    pub layout_version: u64,
+}
+
+/// Like [`decode_requests`], but returns everything that the batch contains.
+pub fn decode_batch(mut frame: Bytes) -> Result<DecodedBatch, DecodeError> {
+    let short = |_| DecodeError::Short(0);
+    let mut count = frame.try_get_u32_le().map_err(short)?;
+    let mut layout_version = 0;
+    if count == HAS_LAYOUT_VERSION {
+        layout_version = frame.try_get_u64_le().map_err(short)?;
+        count = frame.try_get_u32_le().map_err(short)?;
+    }
     // Cap the allocation, so that a corrupt count cannot reserve memory for requests that were
     // never sent.
     let mut requests = Vec::with_capacity((count as usize).min(MAX_BATCH_REQUESTS));
@@ -320,7 +352,7 @@ pub fn decode_batch(mut frame: Bytes) -> Result<(Vec<Request>, EncodedWrites), D
     if frame.has_remaining() {
         return Err(DecodeError::Trailing(frame.len()));
     }
-    Ok((requests, writes))
+    Ok(DecodedBatch { requests, writes, layout_version })
 }
 
 /// The validated binary encodings of the write operations in a batch. The leader proposes these

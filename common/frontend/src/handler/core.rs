@@ -297,6 +297,7 @@ impl<D: Decoder> Core<D> {
             connection.inbox.shrink();
         }
         let requests = std::mem::take(&mut batcher.requests);
+        let was_given_back = exchange.is_rest && exchange.count == requests.len();
         exchange.is_in_flight = true;
         exchange.is_silent = requests.last().is_some_and(Request::noreply);
         exchange.count = requests.len();
@@ -309,6 +310,7 @@ impl<D: Decoder> Core<D> {
             .with_waited(now.saturating_sub(connection.read_at))
             .with_time_limit(config.answer_within)
             .with_max_items(config.max_items_per_reply());
+        batch.is_resubmitted = !was_given_back && !exchange.is_second_half && !batch.is_split();
 
         // A batch that still lacks the settings or a subscription has waited too long for them.
         if is_refused || !self.is_confirmed || self.behind_subscription != 0 {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use collections::types::{List, SortedSet, Stream, StreamId};
 
-use super::draft::{Draft, check_slots};
+use super::draft::{Draft, check_keys};
 use crate::settings::ClusterSettings;
 
 /// Connection handlers do not know the Unix time, so they validate timeouts against this time in
@@ -71,9 +71,8 @@ impl Demand {
     }
 
     /// Returns whether the command would fail because this shard does not serve its keys.
-    pub fn is_misrouted(&self, settings: &ClusterSettings) -> bool {
-        let keys = self.wants.iter().map(|(key, _)| &key[..]);
-        settings.shard_layout().is_some_and(|layout| check_slots(layout, keys).is_err())
+    pub fn is_misrouted(&self, settings: &ClusterSettings, db: crate::item::Db) -> bool {
+        check_keys(settings, db, self.wants.iter().map(|(key, _)| &key[..])).is_err()
     }
 
     /// Returns whether the command must run even if no elements are available, because it would

@@ -31,6 +31,7 @@ mod families;
 mod float;
 pub mod glob;
 mod labels;
+mod placement;
 mod random;
 pub mod replication;
 mod spec;
@@ -62,13 +63,16 @@ pub use families::held_expiry::{RELEASE_EXPIRIES, held_ms};
 pub use families::info::REDIS_VERSION;
 pub use families::migration::{HELD_BY_OTHER, HOLD_LEASE, HOLDS, abandoned_holds};
 pub(crate) use families::payloads::{LoadedKey, load_key};
+pub use families::scripts::script_sha;
 pub use families::shards::{
     GET_LAYOUT, LAYOUT_CHANGED, NEXT_MESSAGE, RECEIVE_MESSAGE, SET_LAYOUT, SPAN_SLOTS, answer_in,
 };
+pub use families::slot_keys::POSITION_BITS;
 pub(crate) use families::unacked::keep as keep_unacked;
 pub use families::unacked::{IN_DOUBT_AFTER, Origin, UNACKED, UnackedPop};
 pub use families::users::{CHANGE_SETTINGS, LOAD_USERS};
 pub(crate) use families::withdrawn::is_withdrawn;
+pub use placement::{Place, slot_of_cursor};
 pub use spec::{Access, KeySpec, Spec, Verb};
 pub use table::max_argument_bytes;
 

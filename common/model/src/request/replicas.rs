@@ -57,7 +57,7 @@ impl ReplicaWait {
         let index = self.index.map(|index| index.to_string());
         let args = ["replicas.count"].into_iter().chain(index.as_deref());
         let mut body = BytesMut::new();
-        put_single(0, Vec::from_iter(args.map(str::as_bytes)).into_iter(), &mut body);
+        put_single(own.parts().db, Vec::from_iter(args.map(str::as_bytes)).into_iter(), &mut body);
         packed(body.freeze())
     }
 

@@ -33,6 +33,16 @@ impl Settlements {
         self.requeued.extend(other.requeued);
     }
 
+    /// Decodes the settlements that `transaction` applies. Returns `None` for any other transaction.
+    pub fn from_transaction(transaction: &Transaction) -> Option<Settlements> {
+        let mut args = transaction.single_command("unacked.settle")?.skip(1);
+        let mut next = || match args.next()?.as_chunks() {
+            (tags, []) => Some(tags.iter().copied().map(u64::from_be_bytes).collect()),
+            _ => None,
+        };
+        Some(Settlements { acked: next()?, requeued: next()? })
+    }
+
     /// Builds the transaction that applies these settlements.
     pub fn transaction(&self) -> Transaction {
         let pack = |tags: &[u64]| Vec::from_iter(tags.iter().flat_map(|tag| tag.to_be_bytes()));

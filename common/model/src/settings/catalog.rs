@@ -57,7 +57,8 @@ settings! {
     RETURN_IN_DOUBT = "return-in-doubt", "", Text(normalized::<Prefixes>);
     /// Name under which Sentinel clients look up their master
     SENTINEL_NAME = "sentinel-name", "mymaster", Text(parsers::sentinel_name);
-    /// Whether nodes reply to `CLUSTER` for Redis Cluster clients
+    /// Whether nodes reply to `CLUSTER`, and redirect Redis clients in database 0 with `MOVED`
+    /// instead of forwarding their requests. On by default if the shards were formed empty
     CLUSTER_CLIENTS = "cluster-clients", "false", Switch;
     /// Serve keys only as a shard: reply with CLUSTERDOWN until `store shards form` has made the
     /// cluster one. This keeps a shard that has lost its data from serving as an empty cluster

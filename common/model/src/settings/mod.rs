@@ -346,7 +346,11 @@ impl ClusterSettings {
     }
 
     pub(crate) fn value_or_default(&self, name: &str) -> &str {
-        self.entry(name).map_or_else(|| default_of(name), |entry| &entry.value)
+        match self.entry(name) {
+            Some(entry) => &entry.value,
+            None if name == CLUSTER_CLIENTS && self.expects_cluster_clients() => "true",
+            None => default_of(name),
+        }
     }
 
     /// Returns whether an operator has set `name`. A client's `CONFIG SET` does not count.

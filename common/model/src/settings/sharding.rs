@@ -15,13 +15,13 @@ use super::{
     MAX_ITEM_SIZE, PasswordHash, SENTINEL_NAME, VOTERS, default_of,
 };
 use crate::item::Db;
-use crate::shards::{Layout, ShardId, Stage, slot_of};
+use crate::shards::{Layout, ShardId, Stage};
 
 /// The hidden setting that holds the cluster's [`Layout`].
 pub const SHARD_LAYOUT: &str = "shard-layout";
 
 /// The settings that [`ClusterSettings::fingerprints`] skips. They are expected to differ between
-/// shards, or are covered by the fingerprint of the users.
+/// shards, or have a fingerprint of their own kind.
 const NOT_COMPARED: [&str; 6] =
     [AUTH_FILE, BACKUP_TO, CLUSTER_CLIENTS, CLUSTER_ENABLED, SENTINEL_NAME, VOTERS];
 
@@ -35,10 +35,10 @@ pub fn backup_place_of_shard(place: &str, shard: ShardId) -> String {
     }
 }
 
-/// A cache of the parsed layout, and of whether the cluster serves only as a shard. Every command
-/// consults it.
+/// A cache of the parsed layout, of whether the cluster serves only as a shard, and of whether it
+/// serves cluster clients. Every command consults it.
 #[derive(Clone, Default, Debug)]
-pub(super) struct ParsedLayout(OnceLock<Option<Arc<Layout>>>, OnceLock<bool>);
+pub(super) struct ParsedLayout(OnceLock<Option<Arc<Layout>>>, OnceLock<bool>, OnceLock<bool>);
 
 impl ParsedLayout {
     pub(super) fn clear(&mut self) {
@@ -80,13 +80,23 @@ impl ClusterSettings {
     /// by a move or a restore in a slot that this shard does not hold, and so hidden from clients.
     #[inline]
     pub fn is_foreign(&self, db: Db, key: &[u8]) -> bool {
-        let layout = self.shard_layout().filter(|it| db == 0 && it.may_have_foreign_items());
-        layout.is_some_and(|layout| !layout.holds(slot_of(key)))
+        let layout = self.shard_layout().filter(|it| it.may_have_foreign_items());
+        layout.is_some_and(|layout| !layout.holds_key(db, key))
     }
 
-    /// Returns whether the nodes present themselves to clients as a Redis Cluster.
+    /// Returns whether the nodes present themselves to clients as a Redis Cluster. Redis clients
+    /// are then redirected to the owners of their keys in database 0, instead of being forwarded.
+    #[inline]
     pub fn serves_cluster_clients(&self) -> bool {
-        self.shard_layout().is_some() || self.get(CLUSTER_CLIENTS) == Some(true)
+        *self.layout.2.get_or_init(|| {
+            self.shard_layout().is_some_and(|layout| !layout.forwards())
+                || self.get(CLUSTER_CLIENTS).unwrap_or_else(|| self.expects_cluster_clients())
+        })
+    }
+
+    /// Returns the default of [`CLUSTER_CLIENTS`], which is on for shards that began as such.
+    pub(super) fn expects_cluster_clients(&self) -> bool {
+        self.shard_layout().is_some_and(|layout| !layout.is_grown)
     }
 
     /// Replaces the layout with the one for a restored or recovered [copy](Layout::for_copy) of
@@ -115,6 +125,9 @@ impl ClusterSettings {
             .filter_map(|(name, entry)| Some((name.strip_prefix(BY_CLIENT)?, &*entry.value)));
         let hashed = |(name, value): (&str, &str)| (name.to_owned(), xxh3_64(value.as_bytes()));
         let mut all = BTreeMap::from_iter(settings.chain(parameters).map(hashed));
+        if self.shard_layout().is_some() && !self.serves_cluster_clients() {
+            all.insert(CLUSTER_CLIENTS.to_owned(), 0);
+        }
 
         // A stored ACL user consists of the revision at which it was created, a tab, and its rules.
         // Skip the revision and any salted password, which differ between shards.

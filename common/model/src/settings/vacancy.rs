@@ -28,10 +28,11 @@ pub(super) static VACANT_LAYOUT: LazyLock<Layout> = LazyLock::new(|| {
         names: Vec::new(),
         client_info: Default::default(),
     };
-    let slots = SlotMap::even(1);
+    let slots = SlotMap::even(1).with_databases_on(1);
     let moves = Moves { missing: slots.slots_of(1), ..Moves::default() };
     let (stage, members) = (Stage::Proposed, vec![member]);
-    Layout { deployment: 0, revision: 0, stage, own: 1, members, slots, moves }
+    let (is_whole, is_grown) = (false, false);
+    Layout { deployment: 0, revision: 0, stage, own: 1, members, slots, moves, is_whole, is_grown }
 });
 
 impl ClusterSettings {

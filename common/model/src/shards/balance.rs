@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::layout::{Layout, Stage};
 use super::map::ShardId;
 use super::moves::Transfer;
-use super::slots::{SLOTS, Slots};
+use super::slots::{SlotRange, Slots};
 
 /// The layout that each shard stores.
 pub type Layouts = BTreeMap<ShardId, Layout>;
@@ -21,9 +21,9 @@ pub type Plans = BTreeMap<ShardId, Vec<Transfer>>;
 /// The desired distribution of the slots among the shards.
 #[derive(Clone, Debug)]
 pub enum Goal {
-    /// All shards have the same number of slots.
+    /// All shards have the same number of hash slots.
     Even,
-    /// Like `Even`, but only if a shard has no slots, or if an earlier move is in progress or has
+    /// Like `Even`, but only if a shard has no hash slots, or if an earlier move is in progress or has
     /// failed. In all other cases nothing moves, which preserves a distribution that an operator
     /// has chosen.
     NoEmptyShard,
@@ -35,17 +35,36 @@ pub enum Goal {
 
 impl Goal {
     /// Plans the transfers that reach this goal. `is_resumed` is whether the command found an
-    /// earlier move in progress or failed.
-    pub fn plan(&self, holdings: &Holdings, is_resumed: bool) -> Plans {
+    /// earlier move in progress or failed. If database 0 `is_whole`, nothing is evened out.
+    pub fn plan(&self, holdings: &Holdings, is_resumed: bool, is_whole: bool) -> Plans {
+        let hashed = Holdings::from_iter(holdings.iter().map(|(id, it)| (*id, it.hash_slots())));
         match self {
-            Goal::NoEmptyShard if !is_resumed && !holdings.values().any(Slots::is_empty) => {
+            Goal::Even | Goal::NoEmptyShard if is_whole => Plans::new(),
+            Goal::NoEmptyShard if !is_resumed && !hashed.values().any(Slots::is_empty) => {
                 Plans::new()
             }
-            Goal::Even | Goal::NoEmptyShard => even_out(holdings),
-            Goal::Drained(leaving) => drain(holdings, leaving),
+            Goal::Even | Goal::NoEmptyShard => even_out(&hashed),
+            Goal::Drained(leaving) if is_whole => drain_databases(holdings, leaving),
+            Goal::Drained(leaving) => {
+                let databases = holdings.iter().map(|(id, it)| (*id, it - &hashed[id]));
+                let mut plans = drain(&hashed, leaving);
+                for (id, transfers) in drain_databases(&databases.collect(), leaving) {
+                    plans.entry(id).or_default().extend(transfers);
+                }
+                plans
+            }
             Goal::Gathered(Transfer { to, slots }) => gather(holdings, slots, *to),
         }
     }
+}
+
+/// Returns the transfers that move the whole databases of the `leaving` shards. They all go to the
+/// remaining shard that has the most, so that requests which use several of them keep working.
+fn drain_databases(holdings: &Holdings, leaving: &[ShardId]) -> Plans {
+    let (freed, staying): (Vec<_>, Vec<_>) = holdings.iter().partition(|it| leaving.contains(it.0));
+    let freed = freed.into_iter().fold(Slots::default(), |all, (_, slots)| &all | slots);
+    let heir = staying.into_iter().min_by_key(|(_, slots)| Reverse(slots.count()));
+    heir.map_or_default(|(heir, _)| gather(holdings, &freed, *heir))
 }
 
 /// Returns the slots that each active shard serves.
@@ -58,7 +77,9 @@ pub fn holdings(layouts: &Layouts) -> Result<Holdings, String> {
     let holdings = Holdings::from_iter(current.map(|(id, layout)| (*id, layout.held_slots())));
     let counts = holdings.values().map(Slots::count);
     let served = holdings.values().fold(Slots::default(), |all, slots| &all | slots);
-    match [counts.sum(), served.count()] == [usize::from(SLOTS); 2] {
+    let forwards = layouts.values().any(Layout::forwards);
+    let all = if forwards { Slots::all() } else { Slots::from_iter([SlotRange::ALL]) };
+    match [counts.sum(), served.count()] == [all.count(); 2] {
         true => Ok(holdings),
         false => Err("cannot move slots, because some are not being served: see the findings of \
                       `store status`"

@@ -32,7 +32,7 @@ pub struct Gap {
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let owners = Vec::from_iter(self.behind.iter().map(|id| format!("shard {id}")));
-        write!(f, "the backups lack the slots {} of {}", self.slots, owners.join(" and "))
+        write!(f, "the backups lack {} of {}", self.slots.describe(), owners.join(" and "))
     }
 }
 
@@ -50,12 +50,13 @@ pub fn overview(layouts: &[Layout]) -> Option<Layout> {
 /// # Errors
 /// Returns the slots that are not covered, and the shards whose backups must change.
 pub fn check(layouts: &[Layout]) -> Result<(), Gap> {
-    let mut slots = Slots::from_iter([SlotRange::ALL]);
     let Some(known) = overview(layouts) else {
+        let slots = Slots::from_iter([SlotRange::ALL]);
         return Err(Gap { slots, behind: BTreeSet::new(), ahead: BTreeSet::new() });
     };
+    let mut slots = known.slots.slots_where(|_| true);
     for layout in layouts {
-        slots = &slots - &(&layout.held_slots() & &known.slots.slots_of(layout.own));
+        slots = &slots - &(&layout.slots_in_backup(&known) & &known.slots.slots_of(layout.own));
     }
     if slots.is_empty() {
         return Ok(());
@@ -109,7 +110,8 @@ pub fn restore_deployment<E>(
         known.slots.grant(&orphans, first.own, known.moves.last_epoch);
     }
 
-    let held = |layout: &Layout| &layout.held_slots() & &known.slots.slots_of(layout.own);
+    let held =
+        |layout: &Layout| &layout.slots_in_backup(&known) & &known.slots.slots_of(layout.own);
     let covered = restored.iter().fold(Slots::default(), |all, layout| &all | &held(layout));
     let resume = |old: &&Layout| {
         let known = Layout { own: old.own, ..known.clone() };

@@ -1,6 +1,6 @@
 //! The layout that makes a cluster a shard, and the rules for changing it.
 //!
-//! A *deployment* is a set of clusters, called *shards*, that divide the hash slots among
+//! A *deployment* is a set of clusters, called *shards*, that divide the slots among
 //! themselves. A [`Grant`] assigns a range of slots to a shard, and of two grants for a slot, the
 //! one with the higher *epoch* is newer. A shard *owns* the slots that are granted to it, and
 //! *holds* those for which it also has the items.
@@ -19,10 +19,19 @@ use super::client_info::ClientInfo;
 use super::map::{Epoch, Grant, ShardId, SlotMap};
 use super::moves::{Moves, Transfer};
 use super::removal::Departure;
-use super::slots::{SLOTS, Slots};
+use super::slots::{SlotRange, Slots, slot_in};
+use crate::item::{DATABASES, Db};
 
 /// The maximum number of shards in a deployment.
 pub const MAX_SHARDS: usize = 256;
+
+/// The bits of a [tagged](Layout::index_tag) index that hold the index itself.
+pub const INDEX_MASK: u64 = (1 << 48) - 1;
+
+/// Returns the shard that has [tagged](Layout::index_tag) `index`.
+pub fn shard_of_index(index: u64) -> ShardId {
+    ShardId::from((index >> 48) as u8) + 1
+}
 
 /// A shard's description of its deployment, which it stores in its replicated settings.
 ///
@@ -45,6 +54,14 @@ pub struct Layout {
     /// The state of the slot moves in which this shard takes part.
     #[serde(default)]
     pub moves: Moves,
+    /// Whether database 0 is *whole*: its hash slots are all on one shard, and move together. Once
+    /// it has been *spread*, it never becomes whole again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_whole: bool,
+    /// Whether the deployment has grown from a cluster that was already in use. Its clients then
+    /// do not expect a Redis Cluster, so `cluster-clients` is off by default.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_grown: bool,
 }
 
 /// The state of a cluster's membership in a deployment.
@@ -72,7 +89,8 @@ pub enum Stage {
     /// second cluster may be serving the same slots. It refuses clients' commands until an operator
     /// *readmits* it with `store shards form --readmit`.
     Suspended,
-    /// The shard has left the deployment. It has no slots, and only redirects clients.
+    /// The shard has left the deployment. It has no slots, and only forwards or redirects its
+    /// clients' requests.
     Removed,
 }
 
@@ -117,8 +135,8 @@ pub struct Contents {
     /// These are blocking pops whose delivery to the client is unconfirmed. They count because
     /// putting their elements back could recreate a key.
     pub items: u64,
-    /// If the cluster has data that shards do not support, a message for the operator that
-    /// describes the data and how to remove it.
+    /// If the cluster cannot become a shard at present, a message for the operator that says why,
+    /// and what to do.
     pub obstacle: Option<String>,
 }
 
@@ -154,7 +172,7 @@ impl Layout {
         self.members.iter().filter(|member| !member.is_removed)
     }
 
-    /// Returns the shard that owns `slot`.
+    /// Returns the shard that owns `slot`, which must have an owner.
     pub fn owner_of(&self, slot: u16) -> &Member {
         &self.members[usize::from(self.slots.grant_of(slot).shard) - 1]
     }
@@ -163,6 +181,63 @@ impl Layout {
     #[inline]
     pub fn holds(&self, slot: u16) -> bool {
         self.slots.grant_of(slot).shard == self.own && !self.moves.missing.contains(slot)
+    }
+
+    /// Returns whether this shard [holds](Layout::holds) the slot of `key`. Every shard has its own
+    /// internal databases.
+    #[inline]
+    pub fn holds_key(&self, db: Db, key: &[u8]) -> bool {
+        db >= DATABASES || self.holds(slot_in(db, key))
+    }
+
+    /// Returns whether the deployment has all databases, and its load balancers forward requests to
+    /// the shards that own their keys. That is false only while a deployment of release 1.1.0 is
+    /// being upgraded.
+    #[inline]
+    pub fn forwards(&self) -> bool {
+        self.slots.has_databases()
+    }
+
+    /// Returns whether `db` is whole, rather than spread over the shards by hash slot.
+    #[inline]
+    pub fn is_whole(&self, db: Db) -> bool {
+        db != 0 || self.is_whole
+    }
+
+    /// Returns the grants of this shard's own slots.
+    pub fn own_grants(&self) -> Vec<Grant> {
+        self.slots.grants().iter().filter(|grant| grant.shard == self.own).copied().collect()
+    }
+
+    /// Returns the ranges of the numbers of the whole databases that the shard `id` owns.
+    pub fn databases_of(&self, id: ShardId) -> Vec<SlotRange> {
+        let slots = self.slots.slots_of(id);
+        let first = (self.is_whole && slots.contains(0)).then_some(0);
+        let numbers = first.into_iter().chain(slots.databases()).map(SlotRange::single);
+        Slots::from_iter(numbers).ranges().to_vec()
+    }
+
+    /// Returns a number that rises with every change of this shard's layout, and is never 0. A load
+    /// balancer sends it with each batch, to name the layout by which it has chosen this shard.
+    #[inline]
+    pub fn version(&self) -> u64 {
+        self.own_member().generation << 40 | self.revision
+    }
+
+    /// Returns the high bits that set this shard's log indexes apart from those of other shards,
+    /// wherever a client's node keeps such an index. They are 0 for the cluster from which the
+    /// deployment has grown. [`shard_of_index`] and [`INDEX_MASK`] take a tagged index apart.
+    pub fn index_tag(&self) -> u64 {
+        let generation = self.own_member().generation.saturating_sub(1) % 128;
+        if self.forwards() { (generation << 8 | u64::from(self.own - 1)) << 48 } else { 0 }
+    }
+
+    /// Returns the slots that this layout, which is in a backup, has the items of. `known` is a
+    /// newer overview. A backup from before the upgrade also has the empty databases that its shard
+    /// was given at the upgrade.
+    pub(super) fn slots_in_backup(&self, known: &Layout) -> Slots {
+        let given = known.slots.slots_where(|it| (it.shard, it.epoch) == (self.own, 0));
+        &self.held_slots() | &(&given & &self.slots.unowned())
     }
 
     /// Returns all slots that this shard [holds](Layout::holds).
@@ -294,6 +369,7 @@ impl Layout {
         }
         other.slots.grants().iter().for_each(|grant| _ = self.slots.merge(*grant));
         self.moves.last_epoch = self.moves.last_epoch.max(other.moves.last_epoch);
+        self.is_whole &= other.is_whole;
     }
 
     /// Grants `slots` to this shard at `epoch`, and marks their items as present. Slots that
@@ -323,10 +399,16 @@ impl Layout {
     /// Checks that this shard may give slots to the targets in `plan`.
     ///
     /// # Errors
-    /// Returns a message for the operator if a target has been removed or is being removed.
+    /// Returns a message for the operator if a target has been removed or is being removed, or if a
+    /// transfer would divide a whole database.
     pub fn check_targets(&self, plan: &[Transfer]) -> Result<(), String> {
-        plan.iter().try_for_each(|Transfer { to, .. }| {
-            if self.moves.departures.contains_key(to) {
+        plan.iter().try_for_each(|Transfer { to, slots }| {
+            let hashed = slots.hash_slots();
+            if self.is_whole && !hashed.is_empty() && hashed != Slots::of_database(0) {
+                Err("database 0 is whole, so its slots move only together: move it with `store \
+                     shards move --database 0`, or divide it with `store shards spread`"
+                    .to_owned())
+            } else if self.moves.departures.contains_key(to) {
                 Err(format!(
                     "shard {to} is being removed: complete that with `store shards remove`, or undo \
                      it with `store shards cancel`"
@@ -408,7 +490,7 @@ impl Layout {
         require(old.revision < new.revision, "the layout's revision must increase")?;
         match (old.stage, new.stage) {
             (Proposed, Reserved | Active) | (Removed, Reserved) => {
-                let keeps_all_slots = new.held_slots().count() == usize::from(SLOTS);
+                let keeps_all_slots = new.held_slots() == new.slots.slots_where(|_| true);
                 contents().check(new.stage == Active && keeps_all_slots)
             }
             (Reserved, Reserved | Active) | (Removed, Removed) => Ok(()),
@@ -422,6 +504,7 @@ impl Layout {
                     old.allows_change_to(new),
                     "the change conflicts with the owners of the slots or with a move in progress",
                 )?;
+                require(old.is_whole || !new.is_whole, "a spread database cannot become whole")?;
                 [old, new].iter().try_for_each(|it| it.check_targets(&new.moves.plan))?;
                 // A suspended shard is exempt. It may learn at its readmission that the target of a
                 // move in its backup has been removed, and then takes the slots back.
@@ -447,13 +530,14 @@ impl Layout {
     /// That requires all of the following:
     ///
     /// - No grant is replaced with an older one.
-    /// - The shard starts to hold a slot only if that slot was [missing](Moves::missing) and has no
-    ///   outdated items left.
+    /// - The shard starts to hold a slot only if that slot had no owner, or was
+    ///   [missing](Moves::missing) and has no outdated items left.
     /// - No slot that the shard holds is scheduled for deletion.
     /// - The export is unchanged, and the import is unchanged or ended.
     fn allows_change_to(&self, new: &Layout) -> bool {
         let [before, after] = [self, new].map(Layout::held_slots);
         let emptied = &(&self.moves.missing - &self.moves.kept) - &self.moves.leftovers;
+        let emptied = &emptied | &self.slots.unowned();
         let mut newest = self.slots.clone();
         new.slots.grants().iter().for_each(|grant| _ = newest.merge(*grant));
         newest == new.slots
@@ -471,7 +555,7 @@ impl Layout {
         if self.members.iter().any(|member| member.hosts.is_empty()) {
             return Err("a shard has no host");
         }
-        let has_owners = self.slots.grants().iter().all(|it| self.member(it.shard).is_some());
+        let has_owners = self.slots.owned_grants().all(|it| self.member(it.shard).is_some());
         if !has_owners || !self.slots.is_complete() {
             return Err("not every slot has exactly one owner");
         }
@@ -487,7 +571,7 @@ impl Contents {
     /// Checks that a cluster with these contents can become a shard.
     ///
     /// # Errors
-    /// Returns a message for the operator if the cluster has data that shards do not support, or if
+    /// Returns a message for the operator if the cluster has an obstacle, or if
     /// it has items and would not keep all slots.
     pub fn check(&self, keeps_all_slots: bool) -> Result<(), String> {
         match &self.obstacle {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::slots::{SLOTS, SlotRange, Slots};
+use super::slots::{END, SLOTS, SlotRange, Slots};
 
 /// The number of a shard within its deployment, starting at 1.
 pub type ShardId = u16;
@@ -54,17 +54,83 @@ impl Grant {
     }
 }
 
+/// The shard in the grant of a slot without an owner.
+const NOBODY: ShardId = 0;
+
 /// The newest known grant of every slot. The grants are sorted by slot, and cover each slot exactly
 /// once.
+///
+/// The database slots have no owner in a deployment that release 1.1.0 formed, until its upgrade is
+/// complete. They are then granted to shard 0, and such grants are not serialized.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(from = "Vec<Grant>", into = "Vec<Grant>")]
 pub struct SlotMap(Vec<Grant>);
 
+impl From<Vec<Grant>> for SlotMap {
+    fn from(owned: Vec<Grant>) -> SlotMap {
+        let gap = |first, end| {
+            let grant =
+                || Grant { range: SlotRange { first, last: end - 1 }, shard: NOBODY, epoch: 0 };
+            (SLOTS..end).contains(&first).then(grant)
+        };
+        let mut grants = Vec::with_capacity(owned.len() + 1);
+        let mut next = 0;
+        for grant in owned {
+            grants.extend(gap(next, grant.range.first).into_iter().chain([grant]));
+            next = grant.range.last.saturating_add(1);
+        }
+        grants.extend(gap(next, END));
+        SlotMap(grants)
+    }
+}
+
+impl From<SlotMap> for Vec<Grant> {
+    fn from(map: SlotMap) -> Vec<Grant> {
+        map.owned_grants().copied().collect()
+    }
+}
+
 impl SlotMap {
-    /// Returns the map of a new deployment, whose first `count` shards divide the slots evenly.
+    /// Returns a map whose first `count` shards divide the hash slots evenly, and whose database
+    /// slots have no owner.
     pub fn even(count: usize) -> SlotMap {
         let grant =
             |(index, shard)| Grant { range: SlotRange::even_part(index, count), shard, epoch: 0 };
-        SlotMap((0..count).zip(1..).map(grant).collect())
+        Vec::from_iter((0..count).zip(1..).map(grant)).into()
+    }
+
+    /// Returns a map in which no slot has an owner, into which grants can be merged.
+    pub fn unassigned() -> SlotMap {
+        let range = SlotRange { first: 0, last: END - 1 };
+        SlotMap(vec![Grant { range, shard: NOBODY, epoch: 0 }])
+    }
+
+    /// Returns the map with all database slots that have no owner granted to `shard`.
+    #[must_use]
+    pub fn with_databases_on(mut self, shard: ShardId) -> SlotMap {
+        self.grant(&self.unowned(), shard, 0);
+        self
+    }
+
+    /// Returns whether any database slot has an owner.
+    #[inline]
+    pub fn has_databases(&self) -> bool {
+        self.0.last().is_some_and(|last| last.range.first > SLOTS)
+    }
+
+    /// Returns the database slots that have no owner.
+    pub fn unowned(&self) -> Slots {
+        &Slots::all() - &self.slots_where(|_| true)
+    }
+
+    /// Iterates over the grants of the slots that have an owner.
+    pub fn owned_grants(&self) -> impl Iterator<Item = &Grant> {
+        self.0.iter().filter(|grant| grant.shard != NOBODY)
+    }
+
+    /// Returns the grants of the database slots that have an owner.
+    pub fn database_grants(&self) -> Vec<Grant> {
+        self.owned_grants().filter(|grant| grant.range.first > SLOTS).copied().collect()
     }
 
     /// Returns all grants, in the order of their slots.
@@ -83,9 +149,9 @@ impl SlotMap {
         self.slots_where(|grant| grant.shard == shard)
     }
 
-    /// Returns the slots whose grants satisfy `is_wanted`.
+    /// Returns the slots that have an owner, and whose grants satisfy `is_wanted`.
     pub fn slots_where(&self, is_wanted: impl Fn(&Grant) -> bool) -> Slots {
-        self.0.iter().filter(|grant| is_wanted(grant)).map(|grant| grant.range).collect()
+        self.owned_grants().filter(|grant| is_wanted(grant)).map(|grant| grant.range).collect()
     }
 
     /// Returns the highest epoch of any slot.
@@ -148,11 +214,15 @@ impl SlotMap {
         }
     }
 
-    /// Returns whether the grants cover each slot exactly once.
+    /// Returns whether the grants cover each slot exactly once, and each hash slot has an owner.
     pub(super) fn is_complete(&self) -> bool {
-        let end = self.0.iter().try_fold(0, |next, Grant { range, .. }| {
-            (range.first == next && range.is_valid()).then(|| range.last + 1)
+        let end = self.0.iter().try_fold(0, |next, Grant { range, shard, .. }| {
+            let is_valid = match *shard {
+                NOBODY => range.first >= SLOTS && (range.first..END).contains(&range.last),
+                _ => range.is_valid(),
+            };
+            (range.first == next && is_valid).then(|| range.last + 1)
         });
-        end == Some(SLOTS)
+        end == Some(END)
     }
 }

@@ -33,7 +33,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::map::{Epoch, ShardId};
+use super::map::{Epoch, Grant, ShardId};
 use super::slots::Slots;
 
 /// A message from the source to the target. The items of a `Copy` and the pops of a `Pops` are not
@@ -69,6 +69,13 @@ pub enum Body {
         format: u32,
         /// The source's [requirements](crate::settings::ClusterSettings::move_requirements).
         requirements: BTreeMap<String, u64>,
+        /// The owners of the database slots, as far as the source knows. A target that receives
+        /// slot 0 during an upgrade must not take them for slots without an owner.
+        #[serde(default)]
+        databases: Vec<Grant>,
+        /// Whether database 0 is [whole](super::Layout::is_whole), as far as the source knows.
+        #[serde(default)]
+        is_whole: bool,
     },
     /// Carries items as [records](super::records). On success, the reply is [`Answer::Copied`].
     Copy {

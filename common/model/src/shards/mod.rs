@@ -1,6 +1,7 @@
 //! Sharded deployments, in which several clusters divide the keys among themselves.
 //!
-//! As in Redis Cluster, each key belongs to one of 16,384 *slots*. A *shard* is an ordinary Raft
+//! Each key belongs to a *slot*. As in Redis Cluster, database 0 has 16,384 of them. Every other
+//! database is one more slot, and so is always *whole* on one shard. A *shard* is an ordinary Raft
 //! cluster that owns some of the slots, and a *deployment* is a set of shards that own all slots
 //! between them. There is no coordinator at run time. Each shard keeps a [`Layout`] in its own log,
 //! and checks the keys of each command against the state in which that command runs.
@@ -39,7 +40,10 @@ mod slots;
 mod tests;
 
 pub use client_info::{Announcement, ClientInfo, EndpointType};
-pub use layout::{Contents, Host, Layout, MAX_SHARDS, Member, Stage};
+pub use layout::{Contents, Host, INDEX_MASK, Layout, MAX_SHARDS, Member, Stage, shard_of_index};
 pub use map::{Epoch, Grant, ShardId, SlotMap};
 pub use moves::{Acquired, Export, Import, ImportStage, Moves, Transfer};
-pub use slots::{SLOTS, SlotRange, Slots, count_slots, format_slots, slot_of, slot_of_prefix};
+pub use slots::{
+    SLOTS, SlotRange, Slots, count_slots, first_slot_of, format_slots, slot_in, slot_of,
+    slot_of_prefix,
+};

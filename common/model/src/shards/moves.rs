@@ -157,11 +157,13 @@ impl Moves {
         })
     }
 
-    /// Returns whether the shard is importing slots, or has an export that has not been called off.
-    /// Both shards then have copies of the same items, and a flush must be refused because it would
-    /// affect only one of the copies.
-    pub fn is_sharing_items(&self) -> bool {
-        self.import.is_some() || (self.export.is_some() && !self.is_export_called_off())
+    /// Returns whether any of `slots` is being imported, or is in an export that has not been
+    /// called off. Both shards then have copies of the same items, and a flush must be refused
+    /// because it would affect only one of the copies.
+    pub fn is_sharing(&self, slots: &Slots) -> bool {
+        let export = self.export.as_ref().filter(|_| !self.is_export_called_off());
+        let imported = self.import.as_ref().map(|import| &import.slots);
+        export.map(|it| &it.transfer.slots).into_iter().chain(imported).any(|it| it.overlaps(slots))
     }
 
     /// Ends the import, if there is one. If it has not reached [`ImportStage::Serving`], the items

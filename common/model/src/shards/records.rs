@@ -6,7 +6,7 @@
 //! `bytes`.
 //!
 //! ```text
-//! record  code:u8 key:bytes fields
+//! record  code:u8 [db:u8] key:bytes fields
 //! head    type:u8 flags:number deadline_ms:number
 //! piece   is_first:u8 is_last:u8 base:bytes tree_bytes:number splices:bytes
 //! ```
@@ -18,6 +18,8 @@
 //! | 2 | a cached script, whose key is its SHA-1 | `head value:bytes` |
 //! | 3 | a piece of a tree | `head piece` |
 //!
+//! The top bit of the code is set if `db` follows, which it does for the databases from 1 on.
+//!
 //! A message has at most one record for each key. If a tree needs several pieces, they are sent in
 //! consecutive messages that contain no other records.
 
@@ -25,13 +27,18 @@ use bytes::BufMut;
 use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
 use collections::{Splices, Totals};
 
-use crate::item::ItemType;
+use crate::item::{Db, ItemType};
 use crate::limits::MAX_LONG_KEY_BYTES;
+
+/// The bit of a record's code that indicates that a database follows.
+const HAS_DB: u8 = 0x80;
 
 /// The current state of one key on the *source*, the shard that sends it, or one piece of that
 /// state if the key holds a tree. The receiving shard is the *target*.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Record<'a> {
+    /// The client database of the key, or 0 for a script.
+    pub db: Db,
     /// The key.
     pub key: &'a [u8],
     /// What the key holds.
@@ -89,7 +96,10 @@ impl<'a> Record<'a> {
             Content::Script(head, _) => (2, Some(head)),
             Content::Tree(head, _) => (3, Some(head)),
         };
-        out.put_u8(code);
+        match self.db {
+            0 => out.put_u8(code),
+            db => out.put_slice(&[code | HAS_DB, db as u8]),
+        }
         put_bytes(self.key, out);
         if let Some(Head { item_type, flags, deadline_ms }) = head {
             out.put_u8(item_type.code());
@@ -111,9 +121,11 @@ impl<'a> Record<'a> {
     /// Decodes the next record, and advances `input` past it. Returns `None` if it is invalid.
     pub fn take(input: &mut &'a [u8]) -> Option<Self> {
         let code = take_u8(input)?;
+        let db = if code & HAS_DB == 0 { 0 } else { take_u8(input)?.into() };
+        let code = code & !HAS_DB;
         let key = take_bytes(input).filter(|key| key.len() <= MAX_LONG_KEY_BYTES)?;
         if code == 0 {
-            return Some(Record { key, content: Content::Removed });
+            return Some(Record { db, key, content: Content::Removed });
         }
         let head = Head {
             item_type: ItemType::of_code(take_u8(input)?)?,
@@ -126,7 +138,7 @@ impl<'a> Record<'a> {
             3 => Content::Tree(head, Piece::take(input)?),
             _ => return None,
         };
-        Some(Record { key, content })
+        Some(Record { db, key, content })
     }
 }
 

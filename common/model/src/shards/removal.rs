@@ -274,7 +274,7 @@ fn require_no_slots(id: ShardId, layouts: &Layouts, known: &Layout) -> Result<()
     ];
     let effects = effects.into_iter().filter(|(slots, _)| !slots.is_empty());
     let effects =
-        Vec::from_iter(effects.map(|(slots, effect)| format!("the slots {slots} {effect}")));
+        Vec::from_iter(effects.map(|(slots, effect)| format!("{} {effect}", slots.describe())));
     effects.is_empty().ok_or_else(|| {
         format!(
             "shard {id} is unreachable and may have slots: start it or restore its backup, and repeat \

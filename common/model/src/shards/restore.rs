@@ -28,7 +28,7 @@ pub(super) fn readmit<'a>(
     all: impl Iterator<Item = &'a Layout>,
 ) -> Layout {
     let mut layout = Layout { moves: restored.moves.clone(), ..known.clone() };
-    let (held, owned) = (restored.held_slots(), known.slots.slots_of(known.own));
+    let (held, owned) = (restored.slots_in_backup(known), known.slots.slots_of(known.own));
     let moves = &mut layout.moves;
     moves.missing = &owned - &held;
 

@@ -76,6 +76,9 @@ pub struct Request {
     pub replaces: Option<ShardId>,
     /// Whether shards may serve their [missing](Moves::missing) slots without the items.
     pub accepts_loss: bool,
+    /// Whether the first cluster is already in use, even if it has no data at present. A new
+    /// deployment then leaves all databases whole on that cluster.
+    pub grows: bool,
 }
 
 /// A change to one candidate's layout.
@@ -194,14 +197,16 @@ impl Candidate {
 fn create(candidates: &[Candidate], request: Request) -> Plan {
     let first = &candidates[0];
     // A setup moves no items, so a first cluster that has data keeps all slots.
-    let slots = SlotMap::even(if first.contents.items > 0 { 1 } else { candidates.len() });
+    let is_grown = request.grows || first.contents.items > 0;
+    let slots = SlotMap::even(if is_grown { 1 } else { candidates.len() }).with_databases_on(1);
     let members = Vec::from_iter(candidates.iter().zip(1..).map(|(it, id)| it.member(id, 1)));
     let checked = candidates.iter().enumerate().try_for_each(|(i, it)| it.check_contents(i == 0));
 
     // Drop a plan that cannot succeed, or that lists other clusters.
     let plan = first.in_stage(Stage::Proposed).filter(|plan| {
         let planned = plan.members.iter().map(|it| &it.cluster);
-        plan.own == 1 && plan.slots == slots && planned.eq(members.iter().map(|it| &it.cluster))
+        (plan.own, &plan.slots, plan.is_grown) == (1, &slots, is_grown)
+            && planned.eq(members.iter().map(|it| &it.cluster))
     });
     if first.in_stage(Stage::Proposed).is_some() && (plan.is_none() || checked.is_err()) {
         return Ok(Some(Step { index: 0, layout: None }));
@@ -221,8 +226,17 @@ fn create(candidates: &[Candidate], request: Request) -> Plan {
 
     let Some(plan) = plan else {
         let deployment = request.new_deployment;
-        let (stage, moves) = (Stage::Proposed, Moves::default());
-        let plan = Layout { deployment, revision: 0, stage, own: 1, members, slots, moves };
+        let plan = Layout {
+            deployment,
+            revision: 0,
+            stage: Stage::Proposed,
+            own: 1,
+            members,
+            slots,
+            moves: Moves::default(),
+            is_whole: is_grown,
+            is_grown,
+        };
         // Store the plan as the first cluster's proposal. This fails if another plan has reserved
         // the first cluster.
         return first.reserve(0, &plan, 1);
@@ -388,6 +402,7 @@ fn update_hints(candidates: &[Candidate], index: usize, known: &Layout) -> Optio
     // A removal is learned only after the new owners of the removed shard's slots.
     known.members.iter().filter(|member| member.is_removed).for_each(|member| new.learn(member));
     new.members.clone_from(&known.members);
+    new.is_whole &= known.is_whole;
 
     let is_same = |(hint, now): (&Member, &Member)| {
         let shares_host = hint.hosts.iter().any(|host| now.hosts.contains(host));
@@ -395,7 +410,7 @@ fn update_hints(candidates: &[Candidate], index: usize, known: &Layout) -> Optio
     };
     let is_current = old.members.len() == new.members.len()
         && old.members.iter().zip(&new.members).all(is_same)
-        && old.slots == new.slots;
+        && (&old.slots, old.is_whole) == (&new.slots, new.is_whole);
     it.step(index, new).filter(|_| !is_current)
 }
 

@@ -1,4 +1,8 @@
-//! Maps keys to hash slots, as the Redis Cluster specification defines.
+//! Maps keys to *slots*, the units that shards own.
+//!
+//! The keys of database 0 belong to *hash slots*, as the Redis Cluster specification defines. Every
+//! other database is a single *database slot*, whose number is [`SLOTS`] plus that of the database.
+//! The number `SLOTS` itself is no slot, so no range has slots of both kinds.
 
 use std::fmt;
 use std::ops::{BitAnd, BitOr, Sub};
@@ -6,8 +10,13 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::item::{DATABASES, Db};
+
 /// The number of hash slots.
 pub const SLOTS: u16 = 16384;
+
+/// The number after the last database slot.
+pub(super) const END: u16 = SLOTS + DATABASES;
 
 /// The lookup table for CRC-16 (XMODEM), indexed by the next byte.
 static CRC_TABLE: [u16; 256] = {
@@ -30,6 +39,18 @@ static CRC_TABLE: [u16; 256] = {
 /// first `{` and the next `}`, only the tag is hashed.
 pub fn slot_of(key: &[u8]) -> u16 {
     hash(hash_tag(key).unwrap_or(key))
+}
+
+/// Returns the slot of `key` in the client database `db`.
+#[inline]
+pub fn slot_in(db: Db, key: &[u8]) -> u16 {
+    if db == 0 { slot_of(key) } else { first_slot_of(db) }
+}
+
+/// Returns the lowest slot of the client database `db`. A whole database is where that slot is.
+#[inline]
+pub fn first_slot_of(db: Db) -> u16 {
+    if db == 0 { 0 } else { SLOTS + db }
 }
 
 /// Returns the slot of all keys that start with `prefix`, or `None` if their slots can differ.
@@ -57,8 +78,11 @@ pub struct SlotRange {
 }
 
 impl SlotRange {
-    /// The range of all slots.
+    /// The range of all hash slots.
     pub const ALL: SlotRange = SlotRange { first: 0, last: SLOTS - 1 };
+
+    /// The range of all database slots.
+    pub const DATABASES: SlotRange = SlotRange { first: SLOTS + 1, last: END - 1 };
 
     /// Returns the part at `index` of an even division of all slots into `count` parts. For three
     /// parts, the boundaries match those of `redis-cli --cluster create`.
@@ -74,7 +98,7 @@ impl SlotRange {
     }
 
     pub(super) fn is_valid(self) -> bool {
-        (self.first..SLOTS).contains(&self.last)
+        (self.first..if self.first > SLOTS { END } else { SLOTS }).contains(&self.last)
     }
 
     /// Returns whether the range includes `slot`.
@@ -113,6 +137,55 @@ pub fn format_slots(ranges: &[SlotRange]) -> String {
 pub struct Slots(Vec<SlotRange>);
 
 impl Slots {
+    /// Returns the slots of all databases.
+    pub fn all() -> Slots {
+        Slots(vec![SlotRange::ALL, SlotRange::DATABASES])
+    }
+
+    /// Returns all slots of the client database `db`.
+    pub fn of_database(db: Db) -> Slots {
+        Slots(vec![if db == 0 { SlotRange::ALL } else { SlotRange::single(first_slot_of(db)) }])
+    }
+
+    /// Returns the hash slots in the set.
+    #[must_use]
+    pub fn hash_slots(&self) -> Slots {
+        self & &Slots::of_database(0)
+    }
+
+    /// Iterates over the databases from 1 on whose slots are in the set.
+    pub fn databases(&self) -> impl Iterator<Item = Db> {
+        let ranges = self.0.iter().filter(|range| range.first > SLOTS);
+        ranges.flat_map(|range| range.first - SLOTS..=range.last - SLOTS)
+    }
+
+    /// Returns whether the set includes the slot of `key`. The keys of the internal databases
+    /// belong to no slot.
+    #[inline]
+    pub fn contains_key(&self, db: Db, key: &[u8]) -> bool {
+        db < DATABASES && self.contains(slot_in(db, key))
+    }
+
+    /// Describes the set for an operator, such as "the slots 0-99 and database 3".
+    pub fn describe(&self) -> String {
+        let (hashed, databases) = self.split_for_display();
+        let slots = (!hashed.is_empty()).then(|| format!("the slots {}", format_slots(hashed)));
+        let databases = match count_slots(&databases) {
+            0 => None,
+            1 => Some(format!("database {}", databases[0])),
+            _ => Some(format!("the databases {}", format_slots(&databases))),
+        };
+        let parts = Vec::from_iter(slots.into_iter().chain(databases));
+        if parts.is_empty() { "no slots".to_owned() } else { parts.join(" and ") }
+    }
+
+    /// Returns the ranges of hash slots, and the ranges of database numbers.
+    fn split_for_display(&self) -> (&[SlotRange], Vec<SlotRange>) {
+        let (hashed, others) = self.0.split_at(self.0.partition_point(|it| it.last < SLOTS));
+        let numbers = |it: &SlotRange| SlotRange { first: it.first - SLOTS, last: it.last - SLOTS };
+        (hashed, others.iter().map(numbers).collect())
+    }
+
     /// Returns whether the set includes `slot`.
     #[inline]
     pub fn contains(&self, slot: u16) -> bool {
@@ -152,7 +225,7 @@ impl Slots {
     /// Returns the slots that the set does not include.
     fn complement(&self) -> Slots {
         let starts = [0].into_iter().chain(self.0.iter().map(|range| range.last + 1));
-        let ends = self.0.iter().map(|range| range.first).chain([SLOTS]);
+        let ends = self.0.iter().map(|range| range.first).chain([END]);
         let gaps = starts.zip(ends).filter(|(start, end)| start < end);
         Slots(gaps.map(|(first, end)| SlotRange { first, last: end - 1 }).collect())
     }
@@ -173,13 +246,15 @@ impl FromIterator<SlotRange> for Slots {
     }
 }
 
+const INVALID_RANGE: &str = "slots go from 0 to 16383, and a range starts with its lowest slot";
+
 impl TryFrom<Vec<SlotRange>> for Slots {
     type Error = &'static str;
 
     fn try_from(ranges: Vec<SlotRange>) -> Result<Slots, Self::Error> {
         match ranges.iter().all(|range| range.is_valid()) {
             true => Ok(Slots::from_iter(ranges)),
-            false => Err("slots go from 0 to 16383, and a range starts with its lowest slot"),
+            false => Err(INVALID_RANGE),
         }
     }
 }
@@ -221,21 +296,30 @@ impl Sub for &Slots {
 }
 
 impl fmt::Display for Slots {
+    /// Formats the set as a list such as `0-99,512,db3-5`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&format_slots(&self.0))
+        let (hashed, databases) = self.split_for_display();
+        if databases.is_empty() {
+            return f.write_str(&format_slots(hashed));
+        }
+        let databases = databases.iter().map(|range| format!("db{range}"));
+        let parts = hashed.iter().map(SlotRange::to_string).chain(databases);
+        f.write_str(&Vec::from_iter(parts).join(","))
     }
 }
 
 impl FromStr for Slots {
     type Err = &'static str;
 
-    /// Parses a list such as `0-99,512`.
+    /// Parses a list of hash slots, such as `0-99,512`.
     fn from_str(list: &str) -> Result<Slots, Self::Err> {
         let parse = |range: &str| {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
             Some(SlotRange { first: first.trim().parse().ok()?, last: last.trim().parse().ok()? })
         };
         let ranges: Option<Vec<_>> = list.split(',').map(parse).collect();
-        ranges.ok_or("expected slots from 0 to 16383, such as 0-99,512")?.try_into()
+        let slots: Slots =
+            ranges.ok_or("expected slots from 0 to 16383, such as 0-99,512")?.try_into()?;
+        (slots == slots.hash_slots()).then_some(slots).ok_or(INVALID_RANGE)
     }
 }

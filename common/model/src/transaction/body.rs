@@ -30,7 +30,7 @@ use collections::types::FieldDeadlines;
 use crate::commands::draft::Source;
 use crate::item::ItemType;
 use crate::settings::ClusterSettings;
-use crate::shards::slot_of;
+use crate::shards::{INDEX_MASK, Layout, slot_in};
 
 /// How the replies of the commands are combined into the reply of the transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -286,7 +286,7 @@ pub enum Predicate<'a> {
     Value(&'a [u8]),
     /// The key has not been written, expired or flushed since `WATCH`.
     Unchanged {
-        /// The revision that `WATCH` observed.
+        /// The revision that `WATCH` observed, [tagged](Layout::index_tag) with its shard.
         since: u64,
         /// Whether the key existed at that revision.
         existed: bool,
@@ -296,7 +296,14 @@ pub enum Predicate<'a> {
 impl<'a> Condition<'a> {
     /// Returns whether the condition is met in `source`.
     pub fn holds(&self, source: &dyn Source) -> bool {
+        let layout = source.settings().and_then(ClusterSettings::shard_layout);
         match (self.test, source.get(self.db.into(), self.key)) {
+            // Another shard has answered the `WATCH`, so the key has moved since.
+            (Predicate::Unchanged { since, .. }, _)
+                if since & !INDEX_MASK != layout.map_or(0, Layout::index_tag) =>
+            {
+                false
+            }
             (Predicate::Exists, Some(_)) | (Predicate::Missing, None) => true,
             (Predicate::Token(token), Some(item)) => item.cas == token,
             (Predicate::Value(value), Some(item)) => {
@@ -307,14 +314,15 @@ impl<'a> Condition<'a> {
                 // yet.
                 let first_ms = item.field_deadlines().and_then(FieldDeadlines::first_ms);
                 existed
-                    && item.revision <= since
+                    && item.revision <= since & INDEX_MASK
                     && first_ms.is_none_or(|at| at > source.passed_ms())
             }
             (Predicate::Unchanged { since, existed }, None) => {
-                let layout = source.settings().and_then(ClusterSettings::shard_layout);
+                let (db, since) = (self.db.into(), since & INDEX_MASK);
                 !existed
-                    && !source.was_stored_after(self.db.into(), self.key, since)
-                    && layout.is_none_or(|it| !it.moves.acquired.is_after(slot_of(self.key), since))
+                    && !source.was_stored_after(db, self.key, since)
+                    && layout
+                        .is_none_or(|it| !it.moves.acquired.is_after(slot_in(db, self.key), since))
             }
             (Predicate::Missing, Some(_))
             | (Predicate::Exists | Predicate::Token(_) | Predicate::Value(_), None) => false,

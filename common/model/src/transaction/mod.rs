@@ -25,10 +25,12 @@
 //! | --- | --- |
 //! | `body` | the encoding of a client's conditions and commands |
 //! | `run` | running a transaction by executing each of its [`commands`] |
+//! | `placement` | the shard that runs a transaction |
 //! | `load` | converting the keys of a Redis snapshot to effects |
 
 mod body;
 mod load;
+mod placement;
 mod run;
 #[cfg(test)]
 mod tests;
@@ -43,9 +45,9 @@ use crate::version::NEWEST;
 use body::SHAPE_BITS;
 
 pub use crate::commands::draft::{
-    Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, CommandCallback, DeferredTrees, Draft, Edit,
-    Effect, Effects, Flushes, Footprint, HistorySummary, Hunk, Hunks, Interpreter, Item,
-    KillSwitch, OUT_OF_MEMORY, OwnedFlushes, OwnedSwap, PackedReply, Purpose, Put,
+    Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, ClientKind, CommandCallback, DeferredTrees,
+    Draft, Edit, Effect, Effects, Flushes, Footprint, HistorySummary, Hunk, Hunks, Interpreter,
+    Item, KillSwitch, OUT_OF_MEMORY, OwnedFlushes, OwnedSwap, PackedReply, Purpose, Put,
     QueueMeasurement, REPLY_TOO_LARGE, Reply, ReplyBuilder, ReplyPart, ReplyParts, Scope, Script,
     ScriptCalls, ServerInfo, ShaHints, Size, Source, Spliced, StoredItem, Swap,
 };
@@ -163,6 +165,10 @@ impl Transaction {
         form: ReplyEncoding,
         max_value_bytes: usize,
     ) -> Result<Self, TransactionError> {
+        // The top bits of the first byte request key tracking, which only Redis clients can use.
+        if form == ReplyEncoding::Packed && body.first().is_some_and(|it| *it > SHAPE_BITS) {
+            return Err(TransactionError::Malformed);
+        }
         Transaction::with_origin(NEWEST, body, form, max_value_bytes)
     }
 
@@ -206,11 +212,6 @@ impl Transaction {
             }
         });
         arg_count += conditions.ok_or(TransactionError::Malformed)?;
-
-        // The top bits of the first byte request key tracking, which only Redis clients can use.
-        if body[0] > body::SHAPE_BITS && form == ReplyEncoding::Packed {
-            return Err(TransactionError::Malformed);
-        }
 
         // Only a transaction that needs long work can exceed the size limits.
         needs.long_work = needs_long_work(commands, arg_count, body.len(), max_value_bytes);
@@ -643,7 +644,7 @@ impl RunOutput {
     fn add_footprint(&mut self, draft: &mut Draft<'_>) {
         if !self.reply.is_error() || self.reply == WRONG_TYPE {
             let mut footprint = draft.footprint.take().map_or_else(Footprint::default, |it| *it);
-            footprint.index = draft.revision();
+            footprint.index = draft.index_tag() | draft.revision();
             footprint.add_effects(&self.effects(None, &[]));
             self.reply = footprint.wrap_reply(std::mem::replace(&mut self.reply, Reply::Nil));
         }

@@ -13,12 +13,11 @@ use smallvec::SmallVec;
 
 use super::body::{Parts, ReplyShape, Tracked};
 use super::{ReplyEncoding, Transaction};
+use crate::commands;
 use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Budget, DeferredTrees, Draft, Effects, Interpreter, OUT_OF_MEMORY,
-    OwnedFlushes, REPLY_TOO_LARGE, Reply, ScriptCalls, SlotPolicy, Source,
+    OwnedFlushes, REPLY_TOO_LARGE, Reply, ScriptCalls, Source,
 };
-use crate::commands::{self, SPAN_SLOTS, Spec};
-use crate::shards::Stage;
 
 const TOO_MANY_CHANGES: Reply = Reply::static_error(
     "STORELIMIT the changes and the reply of the transaction are too large, not executed: split it",
@@ -282,8 +281,10 @@ impl Transaction {
         if self.is_large() {
             self.charge_request(parts, draft)?;
         }
-        if draft.is_shard() {
-            check_routing(parts, draft)?;
+        if draft.is_shard()
+            && let Some(settings) = source.settings()
+        {
+            self.check_routing(settings, draft)?;
         }
 
         // A nonzero delivery tag identifies one attempt of a blocking pop. If the client's node has
@@ -329,32 +330,4 @@ impl Transaction {
             ReplyShape::Single | ReplyShape::Exec => Reply::NilArray,
         })
     }
-}
-
-/// Checks that this shard may run all commands and conditions of a transaction, in both branches.
-#[inline(never)]
-fn check_routing(parts: &Parts<'_>, draft: &mut Draft<'_>) -> Result<(), Aborted> {
-    // All keys must normally be in one slot. A `Branch` transaction can include the no-op command
-    // `SPAN_SLOTS` to use keys of any slots that this shard holds.
-    let spans_slots = parts.shape == ReplyShape::Branch
-        && parts.commands().any(|mut words| words.next() == Some(SPAN_SLOTS.as_bytes()));
-    let policy = |usual| if spans_slots { SlotPolicy::AnyOwned } else { usual };
-    let watched = parts.conditions().map(|condition| condition.key);
-    draft.claim_keys(watched, policy(SlotPolicy::Declared))?;
-    for words in parts.commands() {
-        if let Some(spec) = Spec::of(words).filter(|spec| spec.accepts_arg_count(words.len())) {
-            if spec.needs_serving_shard() {
-                draft.require_serving()?;
-            }
-            // The other shards no longer fetch the messages of a removed shard, so a message
-            // published here would not reach their subscribers. Treat the channel as a key, which
-            // redirects the client with `MOVED`.
-            if spec.publishes() && draft.shard_layout().is_some_and(|it| it.stage == Stage::Removed)
-            {
-                draft.claim_keys(words.skip(1).take(1), SlotPolicy::Declared)?;
-            }
-            draft.claim_keys(spec.keys_of(words), policy(spec.slot_policy()))?;
-        }
-    }
-    draft.require_owned_slot()
 }

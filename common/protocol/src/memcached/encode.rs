@@ -37,6 +37,9 @@ pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
         Response::Written { outcome, cas, item } => {
             encode_write_result(request, outcome, cas, item, out);
         }
+        Response::Replied(reply) if *reply == model::commands::draft::OTHER_SHARD => {
+            put_line(line_of(Refusal::OtherShard), &mut out.text);
+        }
         Response::Replied(reply) => encode_transaction_reply(reply, out),
         Response::Listed { found, now_ms } => {
             if let Request::List(list) = request {

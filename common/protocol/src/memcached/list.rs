@@ -33,7 +33,7 @@ use super::meta;
 use super::tokens::put_number;
 
 /// The prefix of a page's last line when it carries a cursor.
-const CURSOR_LINE_PREFIX: &[u8] = b"EN C";
+pub(super) const CURSOR_LINE_PREFIX: &[u8] = b"EN C";
 
 /// Builds the request for one page of a listing.
 #[inline]

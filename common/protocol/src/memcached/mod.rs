@@ -9,6 +9,7 @@ mod encode;
 mod failed;
 mod ids;
 mod list;
+pub mod merge;
 mod meta;
 mod parse;
 mod refusals;

@@ -45,6 +45,9 @@ lines! {
     ReplyTooLarge "out of memory writing get response"
     NotUpgraded "transactions need this release on all servers: finish the upgrade"
     Sharded "this cluster is a shard, without memcached commands, locks or watches: use a Redis Cluster client"
+    OtherShard "this shard does not serve the key, connect to a load balancer, not executed"
+    NotServing "this shard is not serving, see `store status`, not executed"
+    Moving "slots are moving between shards, not executed"
 }
 
 /// The reply to a value that exceeds the size limit.
@@ -112,7 +115,10 @@ mod tests {
                 | Refusal::OutOfMemory
                 | Refusal::ReplyTooLarge
                 | Refusal::NotUpgraded
-                | Refusal::Sharded => None,
+                | Refusal::Sharded
+                | Refusal::OtherShard
+                | Refusal::NotServing
+                | Refusal::Moving => None,
                 _ => Some(Refusal::NoLeader),
             };
             assert_eq!(parse_refusal(text.as_bytes()), Some(refusal), "{text}");

@@ -134,6 +134,8 @@ pub fn refusal(why: Refusal) -> Reply {
         | Refusal::TooManySessions => "TRYAGAIN",
         Refusal::OutcomeUnknown | Refusal::SessionOver => "UNKNOWN",
         Refusal::TooLarge | Refusal::NotUpgraded | Refusal::Sharded => "STORELIMIT",
+        Refusal::OtherShard | Refusal::Moving => "ERR",
+        Refusal::NotServing => "CLUSTERDOWN",
         Refusal::OutOfMemory => return OUT_OF_MEMORY,
         Refusal::ReplyTooLarge => return REPLY_TOO_LARGE,
     };

@@ -240,10 +240,9 @@ pub fn take_footprints(requests: &[Request], replies: &mut Replies) -> Option<Ve
     let is_wrapped = |it: &Transaction, reply: &Replies| {
         it.tracked() != Tracked::Nothing && reply.chunk().starts_with(b"*")
     };
-    take_attachments(requests, replies, is_wrapped)?
-        .iter()
-        .map(|it| Footprint::decode(it))
-        .collect()
+    let attachments = take_attachments(requests, replies, is_wrapped)?;
+    let decoded = attachments.iter().map(|it| Footprint::decode_all(it));
+    decoded.collect::<Option<Vec<_>>>().map(|all| all.concat())
 }
 
 /// Removes the encoded [`ScriptCalls`] from the replies to `requests` and returns them, or `None`

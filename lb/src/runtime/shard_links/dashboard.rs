@@ -20,8 +20,8 @@ pub(super) fn is_request(transaction: &Transaction) -> bool {
     names.into_iter().any(|name| transaction.single_command(name).is_some())
 }
 
-/// A service that replies to [`GET_OVERVIEW`] itself, and passes all other requests to the client
-/// port.
+/// A service that replies to [`GET_OVERVIEW`] itself, and passes all other requests to this
+/// shard's servers.
 #[derive(Debug)]
 pub(super) struct WithOverview(pub(super) Arc<ClientPort>);
 
@@ -29,7 +29,7 @@ impl Service for WithOverview {
     fn call(&self, mut batch: Box<Batch>) {
         let transaction = batch.requests.first().and_then(|request| request.transaction());
         let Some(args) = transaction.and_then(|it| it.single_command(GET_OVERVIEW)) else {
-            return self.0.call(batch);
+            return self.0.call_own_cluster(batch);
         };
         let mut numbers = args.skip(1).map(|arg| str::from_utf8(arg).ok()?.parse::<u64>().ok());
         let last_received = numbers.next().flatten().zip(numbers.next().flatten());

@@ -2,12 +2,13 @@
 //!
 //! A load balancer dials one load balancer of each other shard, and tries the next one if that
 //! fails. The cluster key authenticates the link, but the peer does not become a member of the
-//! cluster. A link carries only two kinds of traffic:
+//! cluster. A link carries three kinds of traffic:
 //!
 //! | lane | from the side that dialed | from the other side |
 //! | --- | --- | --- |
 //! | `Control` | a [`Greeting`], periodically | a greeting in reply, and whenever its hosts or slots change |
 //! | `Request` | a request of the Pub/Sub hub, the courier or the [`dashboard`]: `number:u64 transaction` | `number:u64 reply` |
+//! | `Bulk`, `Large` | the [`forwarded`] requests of clients | their replies |
 //!
 //! The `number` matches a reply to its request. An empty reply means that the request has failed.
 //! The sender then retries the request, which is always safe.
@@ -19,6 +20,7 @@
 
 mod courier;
 mod dashboard;
+mod forwarded;
 mod local;
 
 use std::collections::BTreeMap;
@@ -46,6 +48,9 @@ use transport::{Endpoint, Lane, Link, Receive};
 
 use super::client_port::ClientPort;
 use crate::balancer::{Balancer, GREETING_INTERVAL, GREETING_TIMEOUT};
+use crate::cluster::registry::LinkId;
+pub(super) use forwarded::ShardRouters;
+use forwarded::{Relay, is_forwarded};
 use local::{decode_transaction, record_layout, submit, track_problems};
 
 /// How long to wait for one host of a shard before dialing the next, during [`FAST_DIAL_PERIOD`].
@@ -74,8 +79,9 @@ pub(super) struct ShardLinks {
     channels: Channels,
     outgoing: Arc<Outgoing>,
     incoming: Vec<Arc<IncomingLink>>,
-    /// This shard's topology and the layout's revision when the incoming links were last greeted.
-    announced: Option<(Shard, u64)>,
+    /// This shard's topology, the layout's revision and whether there was a leader, when the incoming
+    /// links were last greeted.
+    announced: Option<(Shard, u64, bool)>,
     /// This shard's id and the layout's revision when `tasks` were last updated.
     revision: Option<(ShardId, u64)>,
     /// One task for each shard. The task for another shard maintains the link to it. The task for
@@ -110,7 +116,7 @@ impl ShardLinks {
             self.follow_members(layout);
         }
         let shard = balancer.shard();
-        let state = (shard, layout.revision);
+        let state = (shard, layout.revision, balancer.routes().leader.is_some());
         if self.announced.as_ref() != Some(&state) {
             self.announced = Some(state);
             for incoming in &self.incoming {
@@ -120,6 +126,14 @@ impl ShardLinks {
                     .into_iter()
                     .for_each(|id| greet(balancer, &incoming.link, *id));
             }
+        }
+    }
+
+    /// Handles overdue requests for other shards, and reports the progress of their requests.
+    pub(super) fn tick(&self) {
+        self.port.shard_routers.tick(&self.port);
+        if !self.incoming.is_empty() && self.port.expects_late_replies() {
+            self.incoming.iter().for_each(|it| it.relay.report_progress(self.port.now()));
         }
     }
 
@@ -154,7 +168,8 @@ impl ShardLinks {
     /// Serves a link that a load balancer of another shard has opened.
     pub(super) fn accept(&mut self, link: &Link) {
         let port = self.port.clone();
-        let incoming = Arc::new(IncomingLink { link: link.clone(), port, shard: OnceLock::new() });
+        let (shard, relay) = (OnceLock::new(), Relay::new(link));
+        let incoming = Arc::new(IncomingLink { link: link.clone(), port, shard, relay });
         self.incoming.retain(|it| !it.link.is_closed());
         self.incoming.push(incoming.clone());
         link.start(incoming);
@@ -179,6 +194,7 @@ struct IncomingLink {
     port: Arc<ClientPort>,
     /// The id of that shard, once it has sent a greeting of this deployment.
     shard: OnceLock<ShardId>,
+    relay: Relay,
 }
 
 impl IncomingLink {
@@ -188,19 +204,23 @@ impl IncomingLink {
         let greeting = Greeting::from_json(frame).ok()?;
         let sender = greeting.report.member.id;
         let reply = locked(&self.port.balancer).reply_to_greeting(greeting)?;
+        self.port.update_directory();
         self.shard.get_or_init(|| sender);
         send_greeting(&self.link, &reply);
         Some(())
     }
 
     /// Runs a request from another shard. Returns `None` if the peer has not sent a greeting yet,
-    /// or if the request is not a Pub/Sub poll, a Pub/Sub registration, a message of a slot move or
-    /// a request of the dashboard.
+    /// or if the request is not a poll for messages or changed keys, a Pub/Sub registration, a
+    /// message of a slot move or a request of the dashboard.
     fn handle_request(&self, mut frame: Bytes) -> Option<()> {
         self.shard.get()?;
         let number = frame.try_get_u64().ok()?;
         let transaction = decode_transaction(frame)?;
-        let is_poll = matches!(Poll::from_transaction(&transaction), Some(Ok(Poll::Messages(_))));
+        let is_poll = matches!(
+            Poll::from_transaction(&transaction),
+            Some(Ok(Poll::Messages(_) | Poll::Changes(_)))
+        );
         let is_command = |name| transaction.single_command(name).is_some();
         let is_known = is_poll || dashboard::is_request(&transaction);
         if !is_known && !is_command("channels.register") && !is_command(RECEIVE_MESSAGE) {
@@ -223,6 +243,9 @@ impl Receive for IncomingLink {
     fn frame(&self, lane: Lane, frame: Bytes) {
         let handled = match lane {
             Lane::Control => self.handle_greeting(&frame),
+            Lane::Request | Lane::Bulk if is_forwarded(&frame) => {
+                self.shard.get().and_then(|_| self.relay.handle_frame(&self.port, &frame))
+            }
             Lane::Request => self.handle_request(frame),
             Lane::Urgent | Lane::Bulk | Lane::Large | Lane::Snapshot => None,
         };
@@ -231,7 +254,13 @@ impl Receive for IncomingLink {
         }
     }
 
-    fn closed(&self, _: String) {}
+    fn piece(&self) {
+        self.relay.report_progress(self.port.now());
+    }
+
+    fn closed(&self, _: String) {
+        self.relay.close();
+    }
 }
 
 /// The routes to all other shards.
@@ -354,6 +383,7 @@ async fn run_link(
         port: port.clone(),
         opened_at,
         first_delay: OnceLock::new(),
+        id: OnceLock::new(),
         heard_at: Mutex::new(opened_at),
     };
     let outgoing = Arc::new(outgoing);
@@ -391,6 +421,8 @@ struct OutgoingLink {
     opened_at: Instant,
     /// How long the peer took for its first greeting. A slow peer gets more time for later ones.
     first_delay: OnceLock<Duration>,
+    /// The link's id at the shard's router, once the peer can take forwarded requests.
+    id: OnceLock<LinkId>,
     /// When the last valid greeting arrived, or when the link was opened. The link is closed once
     /// this is [`GREETING_TIMEOUT`] plus twice the `first_delay` ago.
     heard_at: Mutex<Instant>,
@@ -404,7 +436,13 @@ impl OutgoingLink {
         if greeting.report.member.id != self.route.shard {
             return Err("the peer belongs to a different shard than expected".to_owned());
         }
+        let forwards = greeting.report.layout_version != 0;
         locked(&self.port.balancer).handle_greeting(greeting, true)?;
+        self.port.update_directory();
+        if forwards && self.id.get().is_none() {
+            let id = self.port.shard_routers.link_opened(&self.port, self.route.shard, &self.link);
+            self.id.get_or_init(|| id);
+        }
         self.first_delay.get_or_init(|| self.opened_at.elapsed());
         *locked(&self.heard_at) = Instant::now();
         let mut current = locked(&self.route.current);
@@ -441,6 +479,9 @@ impl Receive for OutgoingLink {
         }
         let handled = match lane {
             Lane::Control => self.handle_greeting(&frame),
+            _ if let Some(id) = self.id.get().filter(|_| is_forwarded(&frame)) => {
+                self.port.shard_routers.handle_frame(&self.port, (self.route.shard, *id), &frame)
+            }
             _ => self.handle_reply(frame),
         };
         if let Err(why) = handled {
@@ -448,5 +489,16 @@ impl Receive for OutgoingLink {
         }
     }
 
-    fn closed(&self, _: String) {}
+    fn piece(&self) {
+        if let Some(id) = self.id.get() {
+            let (routers, shard) = (&self.port.shard_routers, self.route.shard);
+            routers.with_router(&self.port, shard, |now, it| it.handle_progress(now, *id));
+        }
+    }
+
+    fn closed(&self, _: String) {
+        if let Some(id) = self.id.get() {
+            self.port.shard_routers.link_closed(&self.port, (self.route.shard, *id));
+        }
+    }
 }

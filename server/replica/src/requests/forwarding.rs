@@ -131,7 +131,8 @@ impl Forwarding {
         }
         job.waits.send(&ids, now.mono());
         let capacity = job.batch.bytes.min(MAX_BATCH_BYTES) + 64;
-        let mut requests = BytesMut::with_capacity(capacity).into();
+        let mut requests = Replies::from(BytesMut::with_capacity(capacity));
+        forward::encode_layout_version(job.batch.layout_version, &mut requests.text);
         forward::encode_requests_shared(job.remaining(), &mut requests);
         let number = self.sent.next_number();
         self.sent.insert(number, leader, job);

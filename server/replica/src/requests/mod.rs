@@ -80,6 +80,7 @@ mod forwarding;
 mod job;
 mod local;
 mod moves;
+mod placement;
 mod polls;
 mod reads;
 #[cfg(test)]

@@ -147,6 +147,7 @@ impl FollowUps {
             .with_time_limit(core.connection.config.answer_within);
         batch.protocol = Protocol::Resp;
         batch.follows = self.place.take();
+        batch.is_resubmitted = true;
         batch
     }
 

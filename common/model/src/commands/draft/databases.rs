@@ -22,12 +22,13 @@ impl Draft<'_> {
     /// Converts a database number given by a client to a `Db`.
     ///
     /// # Errors
-    /// On a shard, fails for all databases but 0.
+    /// Fails for all databases but 0 on a shard whose upgrade is not complete.
     #[inline]
     pub fn checked_db(&self, db: u8) -> Result<Db, Reply> {
-        if db != 0 && self.is_shard() {
+        if db != 0 && self.shard_layout().is_some_and(|layout| !layout.forwards()) {
             return Err(Reply::static_error(
-                "ERR DB index is out of range: a sharded deployment has only database 0",
+                "ERR DB index is out of range: shards have only database 0 until all of them are \
+                 upgraded",
             ));
         }
         Ok(db.into())
@@ -92,12 +93,6 @@ impl Draft<'_> {
             size.items = (size.items + u64::from(changed.is_some())).saturating_sub(had.into());
         }
         size
-    }
-
-    /// Returns the number of locks taken with `client lock`, as of the start of this transaction.
-    pub(crate) fn count_locks(&mut self) -> usize {
-        self.has_read = true;
-        self.source.locks().len()
     }
 }
 

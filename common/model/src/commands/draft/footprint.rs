@@ -9,7 +9,8 @@
 //! footprint  index:number flags:u8 read:bytes changed:bytes
 //! ```
 //!
-//! `read` and `changed` each hold a sequence of length-prefixed keys.
+//! `read` and `changed` each hold a sequence of length-prefixed keys. If a load balancer has split a
+//! command among shards, the reply has the footprints of all parts, one after another.
 
 use bytes::Bytes;
 use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
@@ -27,7 +28,7 @@ const MAX_KEYS_BYTES: usize = 1024 * 1024;
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Footprint {
     /// The index of the last log entry that the transaction saw. The transaction's own entry comes
-    /// later, usually next.
+    /// later, usually next. On a shard, the index is [tagged](crate::shards::Layout::index_tag).
     pub index: u64,
     /// Whether the transaction flushed or swapped a database.
     pub flushes: bool,
@@ -87,16 +88,24 @@ impl Footprint {
         Reply::Array(vec![Reply::Bulk(Bytes::from(encoded)), reply])
     }
 
-    /// Decodes the first element of a `[footprint, reply]` array, ignoring any trailing bytes.
-    pub fn decode(mut bytes: &[u8]) -> Option<Footprint> {
-        let index = take_number(&mut bytes)?;
-        let flags = take_u8(&mut bytes)?;
+    /// Decodes the first element of a `[footprint, reply]` array. Returns `None` if it is malformed.
+    pub fn decode_all(mut bytes: &[u8]) -> Option<Vec<Footprint>> {
+        let mut all = vec![Footprint::take(&mut bytes)?];
+        while !bytes.is_empty() {
+            all.push(Footprint::take(&mut bytes)?);
+        }
+        Some(all)
+    }
+
+    fn take(bytes: &mut &[u8]) -> Option<Footprint> {
+        let index = take_number(bytes)?;
+        let flags = take_u8(bytes)?;
         Some(Footprint {
             index,
             flushes: flags & 1 != 0,
             is_partial: flags & 2 != 0,
-            read: take_bytes(&mut bytes)?.to_vec(),
-            changed: take_bytes(&mut bytes)?.to_vec(),
+            read: take_bytes(bytes)?.to_vec(),
+            changed: take_bytes(bytes)?.to_vec(),
         })
     }
 }

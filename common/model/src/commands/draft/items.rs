@@ -147,7 +147,7 @@ impl<'a> Draft<'a> {
             footprint: None,
             calls: None,
             learned: Observed::default(),
-            routing: source.settings().and_then(ClusterSettings::shard_layout).map(Routing::new),
+            routing: source.settings().and_then(Routing::of),
         }
     }
 

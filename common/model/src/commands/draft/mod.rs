@@ -76,7 +76,7 @@ pub use packed_reply::{PackedReply, ReplyPart, ReplyParts};
 pub use reply::{CommandResult, OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use reply_builder::ReplyBuilder;
 pub(crate) use routing::SlotPolicy;
-pub use routing::{VACANT, check_slots};
+pub use routing::{ClientKind, OTHER_SHARD, VACANT, check_keys, check_slots};
 pub use scope::Scope;
 pub use script_calls::ScriptCalls;
 pub use sha_hints::ShaHints;

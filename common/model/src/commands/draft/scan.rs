@@ -11,9 +11,13 @@ use super::budget::BYTES_PER_ITEM;
 use super::items::Draft;
 use super::scan_index::ScanIndex;
 use crate::item::ItemType;
-use crate::shards::slot_of;
 
 impl Draft<'_> {
+    /// Returns the cursor at which this server's scans begin. Later cursors count up from it.
+    pub(crate) fn first_cursor(&self) -> u64 {
+        self.source.scan_start(0)
+    }
+
     /// Like [`scan`](super::Source::scan), but includes the transaction's changes and visits only
     /// keys that the client may see.
     pub fn scan(&mut self, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
@@ -21,12 +25,12 @@ impl Draft<'_> {
         self.build_scan_index();
         let db = self.db();
         let prefix = &self.scope().prefix;
-        let layout = self.shard_layout().filter(|it| db == 0 && it.may_have_foreign_items());
+        let layout = self.shard_layout().filter(|it| it.may_have_foreign_items());
         let mut visit_if_visible = |key: &[u8], item_type: Option<ItemType>| {
             // Skip the comparison if the prefix is empty. An empty slice often points to unmapped
             // memory, which makes `memcmp` slow on some CPUs.
             let is_visible = (prefix.is_empty() || key.starts_with(prefix))
-                && layout.is_none_or(|layout| layout.holds(slot_of(key)));
+                && layout.is_none_or(|layout| layout.holds_key(db, key));
             if let Some(item_type) = item_type.filter(|_| is_visible) {
                 visit(key, item_type);
             }

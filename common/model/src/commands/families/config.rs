@@ -58,7 +58,7 @@ fn known_parameters(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
         ("appendfsync", "always".to_owned()),
         ("appendonly", if facts.saves.is_memory_only() { "no" } else { "yes" }.to_owned()),
         ("cluster-enabled", if draft.is_cluster_enabled() { "yes" } else { "no" }.to_owned()),
-        ("databases", if draft.is_shard() { 1 } else { DATABASES }.to_string()),
+        ("databases", if draft.checked_db(1).is_ok() { DATABASES } else { 1 }.to_string()),
         ("maxmemory", setting(MEMORY_LIMIT).unwrap_or(facts.memory_limit_bytes.to_string())),
         ("maxmemory-policy", policy.redis_name().to_owned()),
         (NOTIFY_KEYSPACE_EVENTS, setting(NOTIFY_KEYSPACE_EVENTS).unwrap_or_default()),

@@ -9,6 +9,7 @@ use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::SAME_OBJECT;
 use crate::commands::spec::{ANY_KEY, FAST, FULL_PERMISSIONS, NO_KEY, ONE_KEY, READ_ONLY, Spec};
 use crate::settings::Class;
+use crate::shards::Slots;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("move", 3, ONE_KEY, move_item).with(ANY_KEY | FAST).acl(category::KEYSPACE),
@@ -45,6 +46,7 @@ fn swapdb(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let databases =
         [draft.checked_db(database(&args[1])?)?, draft.checked_db(database(&args[2])?)?];
     if databases[0] != databases[1] {
+        databases.iter().try_for_each(|db| draft.require_at_rest(&Slots::of_database(*db)))?;
         draft.swap(databases)?;
         unacked::swap(draft, databases)?;
     }

@@ -272,6 +272,8 @@ fn replication(draft: &mut Draft<'_>, facts: &ServerInfo) -> String {
 fn keyspace(draft: &mut Draft<'_>, facts: &ServerInfo) -> String {
     let lines = draft.databases_in_use().filter_map(|db| {
         let size = Some(draft.size(db)).filter(|size| size.items > 0)?;
+        let is_whole = draft.shard_layout().is_some_and(|layout| layout.is_whole(db));
+        (!is_whole || !draft.is_foreign(db, b"")).then_some(())?;
         let mean_ms = facts.mean_deadlines_ms.get(&db).and_then(|ms| draft.last_ms_before(*ms));
         let ttl_ms = mean_ms.map_or(0, |mean_ms| mean_ms - draft.now_ms());
         let hashes = draft.hashes_with_deadlines(db).min(size.items);

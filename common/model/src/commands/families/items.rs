@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `item.get KEY [MAX]` | nil, or the type, value, flags, CAS token, and expiry (Unix ms or -1) |
 //! | `item.put KEY TYPE VALUE FLAGS EXPIRES` | the new CAS token, or 0 if already expired |
-//! | `item.watch KEY...` | the revision, then 1 or 0 for whether each key exists |
+//! | `item.watch KEY...` | the [tagged](crate::shards::Layout::index_tag) revision, then 1 or 0 for whether each key exists |
 //! | `item.longest` | for each measured queue: type, database, key, length, and the fields of its `Backlog` |
 //! | `item.hottest` | the database, key and access count of the leader's most requested keys |
 //! | `item.echo BYTES` | `BYTES`, decoded as a [`Reply`] |
@@ -155,7 +155,7 @@ fn watch(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut parts = vec![Reply::Nil];
     parts.extend(args[1..].iter().map(|key| Reply::count(draft.peek(key).is_some())));
     // Only now does the revision cover the keys.
-    parts[0] = Reply::count(draft.revision());
+    parts[0] = Reply::count(draft.index_tag() | draft.revision());
     Ok(Reply::Array(parts))
 }
 

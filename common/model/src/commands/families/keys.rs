@@ -12,6 +12,7 @@ use crate::commands::spec::{
 };
 use crate::item::{DATABASES, Db};
 use crate::settings::Class;
+use crate::shards::Slots;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("del", -2, ALL_KEYS, del).acl(category::KEYSPACE),
@@ -126,12 +127,12 @@ fn flush(draft: &mut Draft<'_>, args: &[Bytes], databases: std::ops::Range<Db>) 
     if !is_flush_mode(&args[1..]) {
         return Err(SYNTAX_ERROR);
     }
-    if draft.shard_layout().is_some_and(|layout| layout.moves.is_sharing_items()) {
-        return Err(Reply::static_error(
-            "ERR slots are moving between shards, not executed: wait until the move has ended, or \
-             run `store shards cancel`",
-        ));
-    }
+    let is_all = databases.len() > 1;
+    draft.require_at_rest(&if is_all {
+        Slots::all()
+    } else {
+        Slots::of_database(databases.start)
+    })?;
     unacked::forget_databases(draft, &databases)?;
     migration::record_flush(draft, &databases)?;
     match databases.len() {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::slot_keys;
 use crate::commands::arguments::{integer, is_keyword, number};
 use crate::commands::category;
 use crate::commands::draft::{
@@ -146,7 +147,10 @@ impl FoundKeys {
 fn scan(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let cursor = parse_cursor(&args[1])?;
     let options = Options::parse(&args[2..], ScanTarget::Keys)?;
-    let (next, keys) = scan_page(draft, cursor, &options)?;
+    let (next, keys) = match draft.is_spread() && draft.has_plain_client() {
+        true => slot_keys::scan_spread(draft, cursor, options)?,
+        false => scan_page(draft, cursor, &options)?,
+    };
     Ok(page_reply(next, keys))
 }
 
@@ -188,7 +192,7 @@ fn keys(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 
 /// Parses a cursor as Redis does with C's `strtoul`: it may be empty, and a negative value wraps
 /// around.
-pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Reply> {
+pub(crate) fn parse_cursor(arg: &[u8]) -> Result<u64, Reply> {
     let parse = |digits| str::from_utf8(digits).ok()?.parse::<u64>().ok();
     let cursor = match arg {
         [] => Some(0),

@@ -149,7 +149,7 @@ pub(super) fn run_with_flags(
         let text = "ERR Can not execute a script with write flag using *_ro command.";
         return Ok(Reply::static_error(text));
     }
-    if flags.is_some_and(ScriptFlags::forbids_shards) && draft.is_shard() {
+    if flags.is_some_and(ScriptFlags::forbids_shards) && draft.is_spread() {
         let text = "ERR Can not run script on cluster, 'no-cluster' flag is set.";
         return Ok(Reply::static_error(text));
     }
@@ -168,6 +168,7 @@ pub(super) fn run_with_flags(
     if draft.was_out_of_memory && draft.needs_memory {
         return Ok(OUT_OF_MEMORY);
     }
+    draft.begin_script()?;
     draft.is_in_script = true;
     let result = interpreter.run(script, &mut |args, is_resp3| {
         draft.is_resp3 = is_resp3;
@@ -199,9 +200,7 @@ pub(super) fn run_with_flags(
 #[inline(never)]
 fn check_routing(draft: &mut Draft<'_>, args: &[Bytes], policy: SlotPolicy) -> Result<(), Aborted> {
     let spec = resolve_command(draft.scope(), args).filter(|it| it.accepts_arg_count(args.len()));
-    let Some(spec) = spec else { return Ok(()) };
-    draft.claim_keys(spec.keys_of(args.iter().map(|arg| &arg[..])), policy)?;
-    draft.require_owned_slot()
+    spec.map_or(Ok(()), |spec| draft.claim_call(spec, args, policy))
 }
 
 /// Returns the script of an `EVAL` or `EVALSHA`, and its number of keys.
@@ -465,6 +464,11 @@ impl ParsedScript {
 pub(super) fn sha_of(draft: &mut Draft<'_>, text: &[u8]) -> Bytes {
     // The budget counts bytes copied, and hashing is estimated to be eight times slower.
     draft.charge(8 * text.len());
+    script_sha(text)
+}
+
+/// Returns the SHA-1 of `text` in lowercase hexadecimal.
+pub fn script_sha(text: &[u8]) -> Bytes {
     let sha = digest(&SHA1_FOR_LEGACY_USE_ONLY, text);
     let nibbles = sha.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
     nibbles.map(|nibble| b"0123456789abcdef"[usize::from(nibble)]).collect()

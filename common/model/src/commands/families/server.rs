@@ -11,6 +11,7 @@ use crate::commands::errors::{
 use crate::commands::spec::{
     ADMIN, ANY_KEY, AT_LEADER, FAST, FULL_PERMISSIONS, NO_KEY, NO_SCRIPT, READ_ONLY, Spec, Verb,
 };
+use crate::shards::Layout;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("time", 1, NO_KEY, time).with(FAST),
@@ -47,7 +48,20 @@ fn time(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
 }
 
 fn dbsize(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
-    Ok(Reply::count(draft.size(draft.db()).items))
+    // The size includes the keys of hash slots that are moving or have moved, which the other
+    // shard counts too.
+    let has_foreign_keys = draft.shard_layout().is_some_and(Layout::may_have_foreign_items);
+    if !(has_foreign_keys && draft.is_spread() && draft.has_plain_client()) {
+        return Ok(Reply::count(draft.size(draft.db()).items));
+    }
+    let (mut count, mut cursor) = (0_u64, 0);
+    loop {
+        (cursor, _) = draft.scan(cursor, &mut |_, _| count += 1);
+        draft.spend(0)?;
+        if cursor == 0 {
+            return Ok(Reply::count(count));
+        }
+    }
 }
 
 /// Implements the server's part of `ROLE`. The client's node keeps the offset, and substitutes its

@@ -33,9 +33,10 @@ use super::unacked::{UNACKED, UnackedPop};
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::spec::{ADMIN, ANY_KEY, AT_LEADER, FULL_PERMISSIONS, INTERNAL, NO_KEY, Spec};
 use crate::item::CHANNELS_DB;
-use crate::settings::SHARD_LAYOUT;
+use crate::settings::{CLUSTER_CLIENTS, SHARD_LAYOUT};
 use crate::shards::messages::Answer;
 use crate::shards::{Contents, Layout};
+use crate::version::FORWARDING;
 
 /// The name of the command that reads the layout.
 pub const GET_LAYOUT: &str = "shards.get";
@@ -78,7 +79,8 @@ pub fn answer_in(reply: Reply) -> Bytes {
 
 fn get(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     let layout = draft.setting(SHARD_LAYOUT).map_or_default(|entry| entry.value.clone());
-    let contents = serde_json::to_string(&contents(draft)).expect("contents serialize to JSON");
+    let contents =
+        serde_json::to_string(&contents(draft, true)).expect("contents serialize to JSON");
     Ok(Reply::Array(vec![Reply::bulk(layout), Reply::bulk(contents)]))
 }
 
@@ -90,27 +92,41 @@ fn set(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     }
     let json = String::from_utf8_lossy(&args[2]);
     let new = (!json.is_empty()).then(|| json.parse::<Layout>()).transpose().map_err(refuse)?;
-    Layout::check_change(old.as_deref(), new.as_ref(), || contents(draft)).map_err(refuse)?;
-    draft.configure(SHARD_LAYOUT, &json);
+    let forwards = new.as_ref().is_some_and(Layout::forwards);
+    if forwards && draft.version() < FORWARDING {
+        let why = "a server of this cluster runs an earlier release: finish the upgrade first";
+        return Err(refuse(why.to_owned()));
+    }
+    Layout::check_change(old.as_deref(), new.as_ref(), || contents(draft, forwards))
+        .map_err(refuse)?;
+    store_layout(draft, &json, forwards);
     Ok(Reply::OK)
+}
+
+/// Replaces the layout with `json`. `forwards` is whether the new layout
+/// [does](Layout::forwards).
+pub(super) fn store_layout(draft: &mut Draft<'_>, json: &str, forwards: bool) {
+    // A shard of release 1.1.0 has served cluster clients even if the setting was off.
+    let is_upgrade = forwards && draft.shard_layout().is_some_and(|old| !old.forwards());
+    if is_upgrade && draft.settings().get(CLUSTER_CLIENTS) == Some(false) {
+        draft.configure(CLUSTER_CLIENTS, "true");
+    }
+    draft.configure(SHARD_LAYOUT, json);
 }
 
 /// Counts the cluster's items, and looks for data that prevents it from becoming a shard. An
 /// [unacknowledged pop](super::unacked) counts as an item, because requeuing it could recreate its
-/// key.
-fn contents(draft: &mut Draft<'_>) -> Contents {
+/// key. `forwards` is whether the shard would have all databases.
+fn contents(draft: &mut Draft<'_>, forwards: bool) -> Contents {
     let mut items = Vec::from_iter(draft.databases_in_use().map(|db| (db, draft.size(db).items)));
     if let Ok(unacked) = draft.within(CHANNELS_DB, |draft| draft.open::<Hash>(&UNACKED)) {
         items.extend(UnackedPop::all(&unacked).map(|pop| (pop.db, 1)));
     }
-    let obstacle = match items.iter().find(|(db, count)| *db != 0 && *count > 0) {
+    let obstacle = match items.iter().find(|(db, count)| !forwards && *db != 0 && *count > 0) {
         Some((db, _)) => Some(format!(
-            "database {db} has keys or unacknowledged pops, and shards have only database 0: move \
-             or delete them"
+            "database {db} has keys, and this command would leave only database 0: use the `store` \
+             program of the servers' release"
         )),
-        None if draft.count_locks() > 0 => Some(
-            "it holds locks of `client lock`, which shards do not support: release them".to_owned(),
-        ),
         // A migration suspends expiry, and `store migrate` cannot resume it on shards.
         None => draft.within(CHANNELS_DB, |draft| draft.contains(&HOLDS)).then(|| {
             "a `store migrate --follow` into it has not finished: let it finish, or run `store \

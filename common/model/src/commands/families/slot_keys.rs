@@ -1,10 +1,11 @@
 //! The commands that find keys by their hash slots: `CLUSTER COUNTKEYSINSLOT`,
-//! `CLUSTER GETKEYSINSLOT` and `CLUSTERSCAN`. Keys are not indexed by slot, so each of them scans
-//! the database.
+//! `CLUSTER GETKEYSINSLOT`, `CLUSTERSCAN`, and `SCAN` in a spread database. Keys are not indexed by
+//! slot, so each of them scans the database.
 
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::scan::{Options, ScanTarget, as_slot, scan_page};
 use crate::commands::arguments::number;
@@ -13,6 +14,7 @@ use crate::commands::draft::{
     CommandResult, Draft, REPLY_TOO_LARGE, Reply, ReplyBuilder, ReplyPart,
 };
 use crate::commands::errors::CLUSTER_DISABLED;
+use crate::commands::placement::{CURSOR_SLOT_SHIFT, slot_of_cursor};
 use crate::commands::spec::{ANY_KEY, AT_LEADER, ONE_KEY, ROUTED_BY_CURSOR, Spec, since};
 use crate::limits::MAX_READ_REPLY_BYTES;
 use crate::shards::{Layout, SLOTS, SlotRange, slot_of, slot_of_prefix};
@@ -130,6 +132,37 @@ fn clusterscan(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
         _ => format_cursor(&current, first, position),
     };
     reply(next, keys)
+}
+
+/// The number of low bits of a spread database's cursor that hold the position within a pass.
+pub const POSITION_BITS: u32 = 15;
+
+/// Scans one page of a spread database, in passes like those of [`clusterscan`]. Returns the next
+/// cursor and the keys.
+///
+/// The cursor must be a number that JavaScript can hold. It consists of the first slot of the pass,
+/// a checksum, and the position. The checksum covers the server and the pass's
+/// [fingerprint](fingerprint_of), and the pass starts again if either has changed.
+pub(super) fn scan_spread(
+    draft: &mut Draft<'_>,
+    cursor: u64,
+    mut options: Options<'_>,
+) -> Result<(u64, ReplyBuilder), Reply> {
+    let (layout, first) = (draft.shard_layout(), slot_of_cursor(cursor));
+    let range = SlotRange { first, last: last_held_slot(layout, first) };
+    options.slots = Some(range);
+
+    let origin = draft.first_cursor();
+    let checksum = xxh3_64_with_seed(fingerprint_of(layout, range).as_bytes(), origin) | 1;
+    let pass = (u64::from(first) << CURSOR_SLOT_SHIFT)
+        | ((checksum << POSITION_BITS) % (1 << CURSOR_SLOT_SHIFT));
+    let position = Some(cursor ^ pass).filter(|it| it >> POSITION_BITS == 0).unwrap_or(0);
+    let (next, keys) = scan_page(draft, origin + position, &options)?;
+    let next = match next {
+        0 => u64::from((range.last + 1) % SLOTS) << CURSOR_SLOT_SHIFT,
+        _ => pass | (next - origin),
+    };
+    Ok((next, keys))
 }
 
 /// Returns the cursor that begins a pass at `slot`, or the one that ends the scan for `None`.

@@ -285,7 +285,7 @@ fn sort_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 }
 
 fn run(draft: &mut Draft<'_>, key: &Bytes, mut options: Options<'_>) -> CommandResult {
-    if draft.is_shard() {
+    if draft.is_spread() {
         options.by.iter().try_for_each(|pattern| pattern.check_slot("BY", key))?;
         options.gets.iter().try_for_each(|pattern| pattern.check_slot("GET", key))?;
     }

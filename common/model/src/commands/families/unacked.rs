@@ -379,7 +379,7 @@ fn settle_pops(draft: &mut Draft<'_>, acked: &[u64], requeued: &[u64]) -> Result
     let mut marked = Vec::new();
     for pop in pops {
         draft.spend(pop.bytes())?;
-        if draft.is_foreign(pop.key) {
+        if draft.is_foreign(pop.db, pop.key) {
             marked.push((pop.tag, UnackedPop { is_requeued: true, ..pop }.encode()));
             continue;
         }
@@ -421,7 +421,7 @@ pub(super) fn adopt(draft: &mut Draft<'_>, mut data: &[u8], seen: &Bytes) -> Res
     for pop in pops {
         draft.spend(pop.bytes())?;
         seen.insert(&pop.tag.to_be_bytes(), b"");
-        match pop.is_requeued.then(|| requeue(draft, &pop)) {
+        match pop.is_requeued.then(|| draft.within(pop.db, |draft| requeue(draft, &pop))) {
             Some(Ok(())) => {}
             Some(Err(error)) if error != WRONG_TYPE => return Err(error),
             Some(Err(_)) | None => {

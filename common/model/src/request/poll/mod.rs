@@ -267,7 +267,8 @@ pub enum WaiterStage {
 pub struct QueueTicket {
     /// The term of the leader that issued the ticket.
     pub term: u64,
-    /// The ticket's sequence number at that leader, starting at 1.
+    /// The ticket's sequence number at that leader, starting at 1. On a shard, the number is
+    /// [tagged](crate::shards::Layout::index_tag).
     pub number: u64,
 }
 

@@ -133,12 +133,12 @@ impl Replica {
             _ => return Ok(()),
         };
         let bytes = requests.len().min(MAX_PLAIN_TRANSACTION_BYTES);
-        let (requests, encoded) =
+        let forward::DecodedBatch { requests, writes, layout_version } =
             forward::decode_batch(requests).map_err(|error| error.to_string())?;
         let id = ForwardId { from, number };
         if let Some(way_back) = devices.reply_handle(id) {
             let mut batch = Batch::new(requests, BytesMut::new(), bytes, way_back);
-            batch.encoded = encoded;
+            (batch.encoded, batch.layout_version) = (writes, layout_version);
             match mandate {
                 Some(mandate) => self.driver.handle_mandated(now, id, ids, mandate, batch),
                 None => self.driver.handle_forwarded(now, id, ids, batch),

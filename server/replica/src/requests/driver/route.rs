@@ -19,6 +19,7 @@ use super::Driver;
 use crate::requests::job::{ForwardId, Job, Jobs, Step, prefetch};
 use crate::requests::local::Now;
 use crate::requests::moves::awaits_slots;
+use crate::requests::placement::{give_back, is_misplaced, is_outdated};
 use crate::requests::polls::waiters::waiter_stage;
 use crate::requests::reads::answer::claim_stale;
 use crate::requests::reads::expiry::check_expiry;
@@ -141,6 +142,9 @@ impl Driver {
             Some(_) if job.forwarded.is_some() => Step::Retry(job),
             Some(why) => return job.abandon(why),
             None if job.batch.is_abandoned() => return job.abandon(Refusal::NoLeader),
+            None if need == RequestKind::Read && is_outdated(&self.local.keystore, &job) => {
+                give_back(job)
+            }
             None if self.mover.is_courier_poll(&job) => {
                 self.mover.handle_courier(now, job);
                 return self.advance_moves(now);
@@ -295,6 +299,12 @@ impl Driver {
         {
             return Err(Step::Throttle(job));
         }
+        if is_misplaced(&local.keystore, &job) {
+            return Err(give_back(job));
+        }
+        if local.awaits_other_shards(now, &job) {
+            return Err(Step::Throttle(job));
+        }
 
         // Each of the following steps may take over the batch, for example if it is a poll, a
         // listing or a save.
@@ -312,7 +322,7 @@ impl Driver {
             if let Some(mode) = job.only_transaction().and_then(Transaction::save_mode) {
                 return Err(reads.saves.answer(now, local, mode, job));
             }
-            if awaits_slots(local, &job) || local.awaits_other_shards(now, &job) {
+            if awaits_slots(local, &job) {
                 return Err(Step::Throttle(job));
             }
             if !executor.pacing.allows(now.mono_us, false) {
@@ -345,6 +355,9 @@ impl Driver {
 
     /// Continues with a batch of reads that has waited for a commit.
     pub(super) fn end_read(&mut self, now: Now, job: Box<Job>) -> Step {
+        if !job.remaining().is_empty() && is_misplaced(&self.local.keystore, &job) {
+            return give_back(job);
+        }
         let job = match self.polls.park_if_poll(now, &self.local, job) {
             Ok(job) => self.reads.lists.queue_if_listing(job),
             Err(step) => return step,

@@ -17,7 +17,7 @@ use std::ops::{Range, RangeInclusive};
 
 use model::limits::MAX_KEY_BYTES;
 use model::operation::pack_key;
-use model::request::{DeferredCount, Request};
+use model::request::Request;
 use model::transaction::{Reply, RunOutput, Transaction};
 
 use super::Job;
@@ -94,8 +94,7 @@ impl Job {
     pub(crate) fn split_before_write_from(&mut self, from: usize) {
         let first = self.entries().map(|(position, _)| position).find(|position| *position >= from);
         if let Some(first) = first {
-            self.batch
-                .defer(DeferredCount { requests: self.batch.requests.len() - first, keys: 0 });
+            self.split_before(first);
         }
     }
 

@@ -420,6 +420,13 @@ impl Job {
         self.batch.defer(DeferredCount { requests: self.remaining().len(), keys: 0 });
     }
 
+    /// Leaves the requests from `position` on, if there are any, for their sender to send again.
+    pub(super) fn split_before(&mut self, position: usize) {
+        if let requests @ 1.. = self.batch.requests.len() - position {
+            self.batch.defer(DeferredCount { requests, keys: 0 });
+        }
+    }
+
     /// Answers the batch's only request and finishes the batch.
     pub(super) fn finish_with(mut self: Box<Self>, reply: &Reply) {
         self.batch.responder(0).send(Response::Replied(reply));

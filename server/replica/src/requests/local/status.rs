@@ -238,8 +238,15 @@ fn list_version(membership: &Membership) -> u64 {
 }
 
 /// Answers `config get cluster` or `get-servers`. The latter lists the leader first, and lists no
-/// servers if there is no leader.
+/// servers if there is no leader. A shard lists its load balancers, which reach all keys.
 pub(crate) fn answer_discovery(local: &LocalState, elasticache: bool, to: &mut Responder<'_>) {
+    if let Some(list) = ServerList::of_shard(local.keystore.settings()) {
+        return to.send(if elasticache {
+            list.response()
+        } else {
+            Response::Servers(&list.servers)
+        });
+    }
     if elasticache {
         let version = local.node.committed_membership().map_or(0, list_version);
         let voters = ServerList::from_members(version, &local.roster().committed());

@@ -20,7 +20,7 @@ use model::commands::{IN_DOUBT_AFTER, UNACKED, UnackedPop};
 use model::item::CHANNELS_DB;
 use model::request::settlements::Settlements;
 use model::shards::messages::{Answer, Body};
-use model::shards::{Export, Layout, Slots, slot_of};
+use model::shards::{Export, Layout, Slots};
 use raft::{Index, Time};
 
 use super::log::Log;
@@ -147,8 +147,9 @@ fn finish(
             // with a higher epoch wins, and `epoch + 1` is reserved for this one.
             layout.acquire(returned, export.epoch + 1, revision);
             layout.moves.fail(format!(
-                "the slots {returned} have returned from shard {}, because one of the two shards \
-                 was lost, restored, recovered or replaced during their move: repeat the move",
+                "{} returned from shard {}, because one of the two shards \
+                 was lost, restored, recovered or replaced during the move: repeat the move",
+                returned.describe(),
                 export.transfer.to
             ));
         }
@@ -167,7 +168,7 @@ fn forward_pops(
 ) -> bool {
     let item = log.local.keystore.get_in(CHANNELS_DB, &UNACKED);
     let unacked = item.map_or_else(Hash::default, |item| Hash::of(item.collection()));
-    let is_moved = |pop: &UnackedPop<'_>| export.transfer.slots.contains(slot_of(pop.key));
+    let is_moved = |pop: &UnackedPop<'_>| export.transfer.slots.contains_key(pop.db, pop.key);
     let mut pops = UnackedPop::all(&unacked).filter(is_moved).peekable();
     let has_pops = pops.peek().is_some();
 

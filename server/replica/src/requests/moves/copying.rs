@@ -57,9 +57,9 @@ const MIN_CHANGED_BYTES: u64 = 64 * 1024 * 1024;
 /// The move fails if the target does not answer for this long.
 const MAX_SILENCE_US: Time = 60_000_000;
 
-/// A reason for `Interruption::Failed`. "Their" means the slots, which the caller's prefix names.
+/// A reason for `Interruption::Failed`.
 const CANNOT_CATCH_UP: &str =
-    "their keys change faster than they can be copied: try again with fewer slots or less load";
+    "the keys change faster than they can be copied: try again with fewer slots or less load";
 
 /// Why copying has ended.
 pub(super) enum Interruption {
@@ -69,7 +69,7 @@ pub(super) enum Interruption {
     /// above this one.
     Restart(Epoch),
     /// The transfer is impossible, for this reason. The caller puts "the slots ... could not move
-    /// to shard N, because" in front of the text, so "it" means the target and "their" the slots.
+    /// to shard N, because" in front of the text, so "it" means the target.
     Failed(String),
 }
 
@@ -210,7 +210,10 @@ impl Copying {
             let requirements = keystore.settings().move_requirements(&libraries);
             self.estimated_bytes = keystore.estimate_bytes(slots);
             let (slots, bytes) = (slots.clone(), self.estimated_bytes);
-            Body::Begin { slots, bytes, format: stamp.version, requirements }
+            let layout = keystore.settings().shard_layout();
+            let databases = layout.map_or_default(|layout| layout.slots.database_grants());
+            let is_whole = layout.is_some_and(|layout| layout.is_whole);
+            Body::Begin { slots, bytes, format: stamp.version, requirements, databases, is_whole }
         });
         let (offset_ms, unix_ms) = match answer {
             None => return Ok(None),

@@ -36,7 +36,7 @@ use std::sync::Arc;
 use cluster::shards::MoveProgress;
 use model::commands::NEXT_MESSAGE;
 use model::shards::messages::Body;
-use model::shards::{Epoch, Export, ImportStage, Layout, Slots, Stage, Transfer, slot_of};
+use model::shards::{Epoch, Export, ImportStage, Layout, Slots, Stage, Transfer};
 use model::transaction::Transaction;
 use raft::{Index, Term, Time};
 
@@ -63,7 +63,7 @@ pub(super) fn awaits_slots(local: &LocalState, job: &Job) -> bool {
             ImportStage::Serving => false,
         };
         let mut keys = job.transactions().flat_map(Transaction::keys);
-        may_be_prepared && keys.any(|(_, key)| import.slots.contains(slot_of(key)))
+        may_be_prepared && keys.any(|(db, key)| import.slots.contains_key(db.into(), key))
     })
 }
 
@@ -222,6 +222,10 @@ impl Leader {
             // This leader has no progress for the attempt, usually because an earlier leader began
             // it. Replace it with a new one.
             _ if self.epoch != export.epoch => return self.start(layout, export.epoch, log),
+            // The attempt's entry keeps out new flushes, but one may have preceded it in the log.
+            Task::Idle if awaits_flush(&export.transfer, log) => {
+                self.set_task(Task::Failing(FLUSH_PENDING.to_owned()), log);
+            }
             Task::Idle => self.set_task(Task::Copying(Box::default()), log),
             Task::Copying(_) | Task::Restarting(_) | Task::Failing(_) | Task::Closing(_) => {}
         }
@@ -279,9 +283,7 @@ impl Leader {
         let obstacle = if layout.is_gone(transfer.to) {
             Some("it has been removed")
         } else if !(&transfer.slots - &layout.held_slots()).is_empty() {
-            Some("this shard does not hold all of them")
-        } else if log.local.keystore.position().delayed_flush_ms().is_some() {
-            Some("a delayed `flush_all` is pending: wait for it, or run FLUSHALL")
+            Some("this shard does not hold all of that")
         } else {
             None
         };
@@ -311,7 +313,15 @@ impl Leader {
     }
 }
 
+const FLUSH_PENDING: &str = "a delayed `flush_all` is pending: wait for it, or run FLUSHALL";
+
+/// Returns whether a delayed flush would delete keys of `transfer`.
+fn awaits_flush(transfer: &Transfer, log: &Log<'_>) -> bool {
+    log.local.keystore.position().delayed_flush_ms().is_some()
+        && !transfer.slots.hash_slots().is_empty()
+}
+
 /// Formats the error that the operator sees for a failed transfer. In `why`, "it" is the target.
 fn failure(Transfer { to, slots }: &Transfer, why: &str) -> String {
-    format!("the slots {slots} could not move to shard {to}, because {why}")
+    format!("{} could not move to shard {to}, because {why}", slots.describe())
 }

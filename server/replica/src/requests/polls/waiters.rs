@@ -133,7 +133,7 @@ impl Waiters {
         let db = Db::from(db);
         // If this shard does not serve the keys, report them as ready. The command then runs, and
         // replies with the redirection or the error itself.
-        if demand.is_misrouted(local.keystore.settings()) {
+        if demand.is_misrouted(local.keystore.settings(), db) {
             (reply.is_ready, reply.was_empty) = (true, false);
         }
         reply.knows_pop = tag != 0;
@@ -163,7 +163,8 @@ impl Waiters {
     /// Issues a ticket, and reads the keys of a new waiter.
     fn first_answer(&mut self, local: &LocalState, db: Db, demand: &mut Demand) -> KeysReply {
         self.issued += 1;
-        let ticket = QueueTicket { term: local.node.term(), number: self.issued };
+        let tag = local.shard_layout().map_or(0, model::shards::Layout::index_tag);
+        let ticket = QueueTicket { term: local.node.term(), number: tag | self.issued };
         read(local, db, |draft| KeysReply {
             ticket,
             ids: demand.resolve_ids(draft),

@@ -17,6 +17,7 @@ use crate::requests::job::items::{answer_read, reply_size};
 use crate::requests::job::{Job, prefetch};
 use crate::requests::local::LocalState;
 use crate::requests::local::status::answer_discovery;
+use crate::requests::placement::refusal_of_keys;
 use crate::requests::transactions::Executor;
 
 /// Turns reads of stale items into writes. The first reader of a stale item is asked to recompute
@@ -95,8 +96,11 @@ pub(crate) fn answer_each(
             Request::Get { .. } | Request::MetaGet { .. } if is_past => {
                 to.send(Response::Refused(Refusal::NoLeader));
             }
-            Request::Get { .. } | Request::MetaGet { .. } if local.shard_layout().is_some() => {
-                to.send(Response::Refused(Refusal::Sharded));
+            Request::Get { .. } | Request::MetaGet { .. }
+                if let Some(layout) = local.shard_layout()
+                    && let Some(why) = refusal_of_keys(layout, to.request.keys_to_read()) =>
+            {
+                to.send(Response::Refused(why));
             }
             Request::Get { .. } | Request::MetaGet { .. } => {
                 let lookups = answer_read(&local.keystore, limit, to);

@@ -17,6 +17,7 @@ use state::keystore::{ItemListing, Keystore, Listing, Page, WorkShare, common_pr
 
 use crate::requests::job::{Job, Jobs};
 use crate::requests::local::Now;
+use crate::requests::placement::{is_misplaced, refusal_of_database};
 
 /// The size of one slice of work on a page or on the index. It takes a fraction of a millisecond.
 const SLOTS_PER_SLICE: usize = 4 * 1024;
@@ -59,6 +60,21 @@ struct Waiting {
 }
 
 impl Waiting {
+    /// Sends the page, unless it may lack keys because they are on another shard.
+    fn finish(mut self, keystore: &Keystore) {
+        let db = self.items.as_ref().map_or(0, |items| items.db.into());
+        let layout = keystore.settings().shard_layout().filter(|layout| layout.forwards());
+        if is_misplaced(keystore, &self.job) {
+            self.job.batch.out.clear();
+            self.job.batch.defer_all();
+        } else if let Some(why) = layout.and_then(|layout| refusal_of_database(layout, db)) {
+            self.job.batch.out.clear();
+            self.job.abandon(why);
+        } else {
+            self.job.batch.finish();
+        }
+    }
+
     fn waits_for_index(&self, keystore: &Keystore) -> bool {
         list_of(&self.job).is_none_or(|list| list.may_end_early)
             && !keystore.is_indexed(&self.prefix)
@@ -199,7 +215,7 @@ impl Lists {
                 self.in_progress = Some((waiting, scan));
                 return;
             }
-            waiting.job.batch.finish();
+            waiting.finish(keystore);
             if is_last {
                 return;
             }

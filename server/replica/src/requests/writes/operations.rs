@@ -1,26 +1,32 @@
 //! Admits and proposes memcached writes, which are logged as they are.
 //!
-//! A shard refuses these writes, because they would be applied without any check of their slots.
+//! They are applied without any check of their slots, so a shard makes that check here.
 
 use model::item::Stamp;
 use model::operation::Operation;
-use model::response::Refusal;
 
 use super::engine::Engine;
 use super::{admission, disk_limit};
 use crate::requests::job::{Job, Step};
 use crate::requests::local::Now;
+use crate::requests::placement;
 
 impl Engine<'_> {
     /// Proposes the batch's writes up to its first transaction, as far as memory and disk space
     /// allow.
     #[inline]
-    pub(crate) fn propose_operations(&mut self, now: Now, stamp: Stamp, mut job: Box<Job>) -> Step {
+    pub(crate) fn propose_operations(&mut self, now: Now, stamp: Stamp, job: Box<Job>) -> Step {
         if self.needs_state(now, &job) && !self.prepare_state(now, stamp) {
             return Step::Throttle(job);
         }
         let Engine { local, writes, .. } = self;
-        if local.shard_layout().is_some() && refuse_on_shard(&mut job) {
+        let mut job = match placement::admit_writes(&local.keystore, stamp, job) {
+            Ok(job) => job,
+            Err(step) => return step,
+        };
+        if let Some(layout) = local.shard_layout()
+            && placement::refuse_foreign_writes((&local.keystore, layout), stamp, &mut job)
+        {
             return Step::Route(job);
         }
         // In a resent batch, a store that was refused must not run after a later, logged write.
@@ -52,7 +58,9 @@ impl Engine<'_> {
     fn needs_state(&self, now: Now, job: &Job) -> bool {
         // An entry can turn the cluster into a shard only if a setup of shards has begun, or if an
         // earlier leader wrote the entry.
-        let may_be_shard = self.local.may_become_shard() || self.local.has_earlier_terms_to_apply();
+        let may_be_shard = self.local.shard_layout().is_some()
+            || self.local.may_become_shard()
+            || self.local.has_earlier_terms_to_apply();
         let needs_state = may_be_shard
             || self.has_limit()
             || self.local.is_state_wanted(now)
@@ -66,22 +74,4 @@ impl Engine<'_> {
         self.local.keystore.limits().memory_bytes.is_some()
             || self.local.obstacles.disk_limit.is_some()
     }
-}
-
-/// Refuses a batch's next memcached writes, and returns whether there are any.
-#[cold]
-fn refuse_on_shard(job: &mut Job) -> bool {
-    // A shard still opens sessions, which recognize retried writes, because transactions also rely
-    // on them to take effect only once.
-    let writes = job.writes().filter(|(_, write)| !matches!(write, Operation::OpenSession(_)));
-    let positions = Vec::from_iter(writes.map(|(position, _)| position));
-    let has_any = !positions.is_empty();
-    // If this batch is a retry, an earlier attempt may have taken effect before the cluster became
-    // a shard. The client must then not be told that the write has definitely failed.
-    let may_have_executed = job.attempt.may_have_executed();
-    job.refuse(
-        positions,
-        if may_have_executed { Refusal::OutcomeUnknown } else { Refusal::Sharded },
-    );
-    has_any
 }

@@ -33,6 +33,7 @@ use super::unlogged::may_skip_log;
 use crate::requests::job::early_reads::{LoggedReads, MAX_LOGGED_BYTES, referred_key};
 use crate::requests::job::{Job, Step, prefetch};
 use crate::requests::local::{LocalState, Node, Now};
+use crate::requests::placement;
 use crate::requests::transactions::task::is_large_read;
 use crate::requests::transactions::write_view;
 
@@ -127,6 +128,10 @@ impl Engine<'_> {
             job.is_at_barrier = follows_barrier;
             return Step::Throttle(job);
         }
+        let mut job = match placement::admit_writes(&self.local.keystore, stamp, job) {
+            Ok(job) => job,
+            Err(step) => return step,
+        };
         job.encoded_reply = None;
         let (planned_end, reply_capacity) = (job.plan_entries(), job.reply_capacity());
         let mut proposed = Proposed { planned_end, reply_capacity, ..Proposed::default() };

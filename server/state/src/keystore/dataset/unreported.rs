@@ -11,7 +11,7 @@
 
 use model::item::CHANNELS_DB;
 use model::message::Audience;
-use model::shards::{Epoch, Layout, Slots, slot_of};
+use model::shards::{Epoch, Layout, Slots, slot_in};
 use model::transaction::{Edit, Effect};
 
 use super::Dataset;
@@ -85,10 +85,11 @@ impl Dataset {
             }
             let item = due.item_in(&keyspace.table).filter(|item| keyspace.is_retained(*item));
             let Some(item) = item else { continue };
-            let (db, slot) = (keyspace.table.db_of(item), slot_of(item.key()));
-            if !export.transfer.slots.contains(slot) || !keyspace.is_foreign(db, item.key()) {
+            let (db, key) = (keyspace.table.db_of(item), item.key());
+            if !export.transfer.slots.contains_key(db, key) || !keyspace.is_foreign(db, key) {
                 continue;
             }
+            let slot = slot_in(db, key);
             let mut effects = Vec::new();
             announce_expiry(events, (db, item), &mut |channel, payload| {
                 let edit = Edit::Publish(Audience::Channel, payload);

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use model::item::{CHANNELS_DB, Db, SCRIPTS_DB, Stamp};
-use model::shards::{Layout, slot_of};
+use model::shards::Layout;
 use model::transaction::Size;
 
 use super::item_ref::ItemRef;
@@ -37,7 +37,7 @@ impl Keyspace {
     /// does not hold. A foreign item causes no events, and only a move of slots may change it.
     #[inline]
     pub(crate) fn is_foreign(&self, db: Db, key: &[u8]) -> bool {
-        self.layout.as_ref().is_some_and(|layout| db == 0 && !layout.holds(slot_of(key)))
+        self.layout.as_ref().is_some_and(|layout| !layout.holds_key(db, key))
     }
 
     /// Returns whether `item` must stay in the table. An expired item does until its half-second

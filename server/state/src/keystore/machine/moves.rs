@@ -1,4 +1,4 @@
-//! The keystore's part in moving hash slots to another shard of the deployment.
+//! The keystore's part in moving slots to another shard of the deployment.
 //!
 //! The source shard first estimates the size of the slots. It then sends their items with an
 //! [`Export`], which works in *rounds*: each round sends the keys that changed since they were last
@@ -8,7 +8,7 @@
 //! The cursors in this file count *subtables*, the small hash tables
 //! that make up the keystore's table.
 
-use model::shards::{Slots, slot_of};
+use model::shards::Slots;
 use model::transaction::{Edit, Effect};
 
 use super::Keystore;
@@ -54,8 +54,7 @@ impl Keystore {
     }
 
     /// Estimates the memory of the items in `slots`, from a sample of the table and from the
-    /// longest queues (lists, streams and sorted sets), which the keystore tracks. Only database 0
-    /// is divided into slots.
+    /// longest queues (lists, streams and sorted sets), which the keystore tracks.
     pub fn estimate_bytes(&self, slots: &Slots) -> u64 {
         let keyspace = &self.data.keyspace;
         let (mut cursor, mut examined) = (0, 0);
@@ -64,21 +63,23 @@ impl Keystore {
             let (passed, items) = keyspace.table.next_items(cursor);
             cursor += passed;
             for item in items.inspect(|_| examined += 1).filter(|item| keyspace.is_alive(*item)) {
-                if keyspace.table.db_of(item) == 0 && slots.contains(slot_of(item.key())) {
+                if slots.contains_key(keyspace.table.db_of(item), item.key()) {
                     let is_large = item.memory_bytes() >= LARGE_ITEM_BYTES;
                     *if is_large { &mut large_bytes } else { &mut small_bytes } +=
                         item.memory_bytes();
                 }
             }
         }
-        let queues = self.longest_queues().iter().filter(|it| slots.contains(slot_of(&it.key)));
-        let queues = queues.filter_map(|it| Some(keyspace.get(0, &it.key)?.memory_bytes()));
+        let queues = self.longest_queues().iter().map(|it| (it.db.into(), &it.key));
+        let queues = queues.filter(|(db, key)| slots.contains_key(*db, key));
+        let queues = queues.filter_map(|(db, key)| Some(keyspace.get(db, key)?.memory_bytes()));
         let queue_bytes = queues.filter(|bytes| *bytes >= LARGE_ITEM_BYTES).sum();
         // Scale the small items up from the sampled part of the table to all of it. The sample and
         // the queues may include the same large items, so use the larger sum instead of both.
         let estimate =
             small_bytes * SUBTABLES as u64 / cursor as u64 + large_bytes.max(queue_bytes);
-        estimate.min(self.size(0).bytes)
+        let hashed = (!slots.hash_slots().is_empty()).then_some(0);
+        estimate.min(slots.databases().chain(hashed).map(|db| self.size(db).bytes).sum())
     }
 
     /// Appends to `changes` the encoded keyspace notifications for the keys of `slots` that expire
@@ -106,7 +107,7 @@ impl Keystore {
             cursor += passed;
             for item in items.inspect(|_| examined += 1).filter(|item| keyspace.is_alive(*item)) {
                 let (db, key) = (keyspace.table.db_of(item), item.key());
-                if slots.contains(slot_of(key)) && keyspace.is_foreign(db, key) {
+                if slots.contains_key(db, key) && keyspace.is_foreign(db, key) {
                     Effect { db, key, edit: Edit::Remove }.encode(changes);
                 }
             }

@@ -31,6 +31,9 @@ use crate::keystore::sessions::ReferringReply;
 /// The maximum number of bits in a cursor, chosen so that a JavaScript number can hold it.
 const CURSOR_BITS: u32 = 53;
 
+// The cursor of a spread database has room for the number of a subtable.
+const _: () = assert!(SUBTABLES <= 1 << model::commands::POSITION_BITS);
+
 /// Limits the work of applying one part of a large transaction. A part ends once its estimated
 /// work, in bytes, reaches this multiple of the target part size.
 const WORK_PER_BYTE: usize = 4;

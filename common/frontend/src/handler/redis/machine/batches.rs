@@ -218,7 +218,7 @@ impl RedisHandler {
     /// a retry. The other replies go to the client.
     #[inline(always)]
     fn handle_replies(&mut self, now: Duration, finished: FinishedBatch, delivery: Delivery) {
-        let FinishedBatch { mut requests, mut out, mut rest, complete, waits } = finished;
+        let FinishedBatch { mut requests, mut out, mut rest, complete, waits, .. } = finished;
         if (waits.has_lacked_leader || self.pause.has_begun()) && max_pause(&self.core).is_some() {
             self.pause.note_wait(now, self.core.exchange.began);
         }

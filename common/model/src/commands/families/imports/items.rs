@@ -2,8 +2,8 @@
 //! *effects*, the changes that the target shard logs.
 //!
 //! A tree (a large collection or a chunked string) that arrives in several pieces is assembled
-//! under the internal key [`STAGED`], and moves to its real key with the last piece. Database 0
-//! therefore never holds a partial tree.
+//! under the internal key [`STAGED`], and moves to its real key with the last piece. A client
+//! database therefore never holds a partial tree.
 //!
 //! Each piece has *splices*, which replace ranges of the tree's entries. They apply to a *base*: an
 //! empty tree, the version of the tree that the source sent earlier, or the result of the previous
@@ -15,8 +15,8 @@ use collections::Splices;
 use crate::commands::draft::{Base, Draft, Edit, Effect, Hunks, Put, Reply, Spliced};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::item::{CACHED_SCRIPT, CHANNELS_DB, Db, ItemType, SCRIPTS_DB};
+use crate::shards::Slots;
 use crate::shards::records::{Content, Head, Piece, Record};
-use crate::shards::{Slots, slot_of};
 
 /// The key in [`CHANNELS_DB`] under which a tree is assembled until its last piece arrives.
 /// Despite its name, that internal database also holds the state of an import. Using it keeps the
@@ -39,17 +39,17 @@ pub(super) fn store(
     mut data: &[u8],
 ) -> Result<Vec<Vec<u8>>, Reply> {
     let is_expected = |it: &Record<'_>| {
-        matches!(it.content, Content::Script(..)) || slots.contains(slot_of(it.key))
+        matches!(it.content, Content::Script(..)) || slots.contains_key(it.db, it.key)
     };
     let mut records = Vec::new();
     while !data.is_empty() {
         records.push(Record::take(&mut data).filter(is_expected).ok_or(SYNTAX_ERROR)?);
     }
     let mut outdated = Vec::new();
-    for Record { key, content } in records {
+    for Record { db, key, content } in records {
         match content {
-            Content::Removed => draft.push_effect(Effect { db: 0, key, edit: Edit::Remove }),
-            Content::Value(head, value) => put(draft, (0, key), head, value),
+            Content::Removed => draft.push_effect(Effect { db, key, edit: Edit::Remove }),
+            Content::Value(head, value) => put(draft, (db, key), head, value),
             Content::Script(head, text) => {
                 // A loaded script replaces a copy that is only cached, and so could be evicted.
                 let sha = Bytes::copy_from_slice(key);
@@ -58,8 +58,8 @@ pub(super) fn store(
                     put(draft, (SCRIPTS_DB, key), head, text);
                 }
             }
-            Content::Tree(head, piece) if has_base(draft, key, &piece) => {
-                add_piece(draft, key, head, &piece);
+            Content::Tree(head, piece) if has_base(draft, (db, key), &piece) => {
+                add_piece(draft, (db, key), head, &piece);
             }
             Content::Tree(_, piece) => {
                 outdated.push(key.to_vec());
@@ -87,21 +87,22 @@ fn put(draft: &mut Draft<'_>, (db, key): (Db, &[u8]), head: Head, middle: &[u8])
 }
 
 /// Returns whether this shard has the tree to which the splices of `piece` apply.
-fn has_base(draft: &mut Draft<'_>, key: &[u8], piece: &Piece<'_>) -> bool {
+fn has_base(draft: &mut Draft<'_>, (db, key): (Db, &[u8]), piece: &Piece<'_>) -> bool {
     if !piece.is_first {
         return draft.within(CHANNELS_DB, |draft| draft.contains(&STAGED));
     }
     // The totals include a checksum, so they identify the version of the tree.
     piece.base.is_none_or(|base| {
-        let tree = draft.peek(&Bytes::copy_from_slice(key)).and_then(|item| item.tree);
+        let item = draft.within(db, |draft| draft.peek(&Bytes::copy_from_slice(key)));
+        let tree = item.and_then(|item| item.tree);
         tree.is_some_and(|tree| tree.tree().totals() == base)
     })
 }
 
-/// Applies `piece` to its base. The result goes to `key` if this is the last piece, and to
+/// Applies `piece` to its base. The result goes to the key `own` if this is the last piece, and to
 /// [`STAGED`] otherwise.
-fn add_piece(draft: &mut Draft<'_>, key: &[u8], head: Head, piece: &Piece<'_>) {
-    let (own, staged) = ((0, key), (CHANNELS_DB, &STAGED[..]));
+fn add_piece(draft: &mut Draft<'_>, own: (Db, &[u8]), head: Head, piece: &Piece<'_>) {
+    let staged = (CHANNELS_DB, &STAGED[..]);
     let origin = if piece.is_first { piece.base.map(|_| own) } else { Some(staged) };
     let (place, head) = if piece.is_last { (own, head) } else { (staged, STAGED_HEAD) };
     let base = match origin {

@@ -1,7 +1,7 @@
 //! The target's side of a slot move, which handles the source's
 //! [messages](crate::shards::messages).
 //!
-//! The *source* is the shard that gives hash slots away, and the *target* imports them. A move may
+//! The *source* is the shard that gives slots away, and the *target* imports them. A move may
 //! take several *attempts*, each identified by an *epoch* that is higher than that of any earlier
 //! one. A *grant* is the record in a shard's [`Layout`] that a shard owns some slots as of an
 //! epoch. The grant with the highest epoch wins.
@@ -31,11 +31,10 @@ use collections::types::Hash;
 use serde::{Deserialize, Serialize};
 
 use super::functions::LIBRARIES;
-use super::unacked;
+use super::{shards, unacked};
 use crate::commands::draft::{CommandResult, Draft, Item, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::item::{CHANNELS_DB, ItemType};
-use crate::settings::SHARD_LAYOUT;
 use crate::shards::messages::{Answer, Body, Message};
 use crate::shards::{Grant, Import, ImportStage, Layout, Slots, Stage};
 
@@ -68,7 +67,7 @@ pub(super) fn receive(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
             let answer = target.handle(&args[2])?;
             let new = target.layout;
             if new != *old {
-                draft.configure(SHARD_LAYOUT, &new.next(new.stage).to_string());
+                shards::store_layout(draft, &new.next(new.stage).to_string(), new.forwards());
             }
             answer
         }
@@ -107,7 +106,11 @@ impl Target<'_, '_> {
             Body::Begin { format, .. } if *format != self.draft.version() => {
                 Ok(later("the two shards use different formats until their upgrade is complete"))
             }
-            Body::Begin { slots, bytes, requirements, .. } => {
+            Body::Begin { slots, bytes, requirements, databases, is_whole, .. } => {
+                if !self.layout.forwards() {
+                    self.layout.learn_grants(databases);
+                }
+                self.layout.is_whole &= is_whole;
                 self.begin(slots, *bytes, requirements)
             }
             // The source converts the items' deadlines with the clock offset from the reply to
@@ -223,9 +226,8 @@ impl Target<'_, '_> {
                        the shards' layouts";
             return Ok(Some(why.to_owned()));
         }
-        // The flush would delete the imported keys. Shards refuse memcached's commands, so no new
-        // one can be scheduled after this check.
-        if self.draft.facts().has_delayed_flush {
+        // The flush would delete the imported keys. No new one is accepted during the import.
+        if self.draft.facts().has_delayed_flush && !slots.hash_slots().is_empty() {
             let why = "it has a delayed `flush_all` pending: wait for that, or run FLUSHALL there";
             return Ok(Some(why.to_owned()));
         }
@@ -392,14 +394,16 @@ fn evicts(draft: &Draft<'_>) -> bool {
 /// Estimates the memory that the shard can free for an import. Only its own keys count, because the
 /// imported ones cannot be evicted until the shard serves them.
 fn evictable_bytes(draft: &mut Draft<'_>) -> u64 {
-    let size = draft.size(0);
-    match evicts(draft) {
-        true if draft.facts().policy.is_volatile() => {
-            size.bytes / size.items.max(1) * size.expiring
-        }
-        true => size.bytes,
-        false => 0,
+    if !evicts(draft) {
+        return 0;
     }
+    let is_volatile = draft.facts().policy.is_volatile();
+    let sizes = draft.databases_in_use().map(|db| draft.size(db));
+    let evictable = sizes.map(|size| match is_volatile {
+        true => size.bytes / size.items.max(1) * size.expiring,
+        false => size.bytes,
+    });
+    evictable.sum()
 }
 
 /// Returns a message that names the exceeded memory or disk limit if `bytes` more bytes of items do

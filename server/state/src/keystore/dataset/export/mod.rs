@@ -23,8 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use collections::Tree;
 use model::item::{Db, SCRIPTS_DB};
 use model::limits::ITEM_OVERHEAD_BYTES;
+use model::shards::Slots;
 use model::shards::records::{Content, Head, Record};
-use model::shards::{Slots, slot_of};
 
 use crate::keystore::items::{Garbage, ItemRef, Keyspace, SUBTABLES, subtable_of};
 use trees::TreeChange;
@@ -66,7 +66,7 @@ pub struct Export {
     changed_bytes: u64,
     /// The last version of each large tree that was sent to the target. If the tree changes, only
     /// its differences from this version are sent.
-    bases: BTreeMap<Box<[u8]>, Tree>,
+    bases: BTreeMap<Key, Tree>,
     /// A change to a tree that is too large for one message, and is being sent in pieces.
     streamed: Option<TreeChange>,
 }
@@ -113,7 +113,7 @@ impl Export {
     /// Returns whether the export includes the item under `key`. All stored scripts are included,
     /// so that `EVALSHA` keeps working on the target.
     fn covers(&self, db: Db, key: &[u8]) -> bool {
-        db == SCRIPTS_DB || (db == 0 && self.slots.contains(slot_of(key)))
+        db == SCRIPTS_DB || self.slots.contains_key(db, key)
     }
 
     /// Queues a changed key for the next round, unless the scan has yet to reach it.
@@ -130,10 +130,13 @@ impl Export {
     }
 
     /// Makes the next round send `key` in full. This is needed if the target reports that it does
-    /// not have the key's base.
+    /// not have the key's base. The target does not name the database, so this applies to each one.
     pub(crate) fn resend(&mut self, key: &[u8], garbage: &mut Garbage) {
-        discard(self.bases.remove(key), garbage);
-        self.mark_changed(0, key);
+        let hashed = self.covers(0, key).then_some(0);
+        for db in Vec::from_iter(self.slots.databases().chain(hashed)) {
+            discard(self.bases.remove(&(db, key.into())), garbage);
+            self.mark_changed(db, key);
+        }
     }
 
     /// Ends the export, and passes its versions of trees to `garbage`, which frees them gradually.
@@ -204,12 +207,12 @@ impl Export {
         garbage: &mut Garbage,
         out: &mut Vec<u8>,
     ) {
-        let base = if db == 0 { self.bases.remove(key) } else { None };
+        let base = self.bases.remove(&(db, key.into()));
         let item = keyspace.table.get_in(db, key).filter(|item| keyspace.is_alive(*item));
         match item.map(|item| (item, item.view().tree)) {
-            None if db == 0 => Record { key, content: Content::Removed }.encode(out),
             // The removal of a stored script is not sent, so the target keeps the script.
-            None => {}
+            None if db == SCRIPTS_DB => {}
+            None => Record { db, key, content: Content::Removed }.encode(out),
             Some((item, None)) => self.encode_value(db, item, out),
             // A tree may hold the deadlines of hash fields, which must also be converted to the
             // target's clock.
@@ -218,9 +221,10 @@ impl Export {
                 let tree = fields.map_or_else(|| tree.clone(), |it| it.shifted(self.shift_ms));
                 // Keep a base only for a large tree. A small one is sent in full after each change.
                 if tree.totals().bytes >= self.message_bytes / 8 {
-                    self.bases.insert(key.into(), tree.clone());
+                    self.bases.insert((db, key.into()), tree.clone());
                 }
-                let mut change = TreeChange::new(key, self.head_of(item), tree, base.as_ref());
+                let mut change =
+                    TreeChange::new((db, key), self.head_of(item), tree, base.as_ref());
                 match change.inserted_bytes() <= self.message_bytes {
                     true => _ = change.encode_piece(usize::MAX, out),
                     false => self.streamed = Some(change),
@@ -232,9 +236,14 @@ impl Export {
 
     fn encode_value(&self, db: Db, item: ItemRef<'_>, out: &mut Vec<u8>) {
         let (head, value) = (self.head_of(item), item.view().value);
-        let content =
-            if db == 0 { Content::Value(head, value) } else { Content::Script(head, value) };
-        Record { key: item.key(), content }.encode(out);
+        let (db, content) = match db {
+            SCRIPTS_DB => (0, Content::Script(head, value)),
+            // A record has no marks, and a value that a memcached client has invalidated must not
+            // become valid again.
+            _ if item.view().marks.stale => (db, Content::Removed),
+            _ => (db, Content::Value(head, value)),
+        };
+        Record { db, key: item.key(), content }.encode(out);
     }
 
     /// Returns the item's metadata, with its deadline converted to the target's clock. A deadline

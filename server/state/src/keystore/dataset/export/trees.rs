@@ -9,6 +9,7 @@
 use std::collections::VecDeque;
 
 use collections::{Difference, Entries, Splice, Splices, Totals, Tree};
+use model::item::Db;
 use model::shards::records::{Content, Head, Piece, Record};
 
 /// The size at which a splice stops collecting leaves, so that it stays quick to apply.
@@ -16,6 +17,7 @@ const SPLICE_BYTES: usize = 32 * 1024;
 
 /// The differences between a tree and its base that have not been sent yet.
 pub(super) struct TreeChange {
+    db: Db,
     key: Box<[u8]>,
     /// The item's type, flags and deadline, which every piece repeats.
     head: Head,
@@ -29,10 +31,10 @@ pub(super) struct TreeChange {
 }
 
 impl TreeChange {
-    pub(super) fn new(key: &[u8], head: Head, tree: Tree, base: Option<&Tree>) -> Self {
+    pub(super) fn new((db, key): (Db, &[u8]), head: Head, tree: Tree, base: Option<&Tree>) -> Self {
         let differences = tree.differences_from(base.unwrap_or(&Tree::default())).into();
         let base = base.map(Tree::totals);
-        TreeChange { key: key.into(), head, tree, base, differences, is_begun: false }
+        TreeChange { db, key: key.into(), head, tree, base, differences, is_begun: false }
     }
 
     /// Returns the size of the entries that remain to be sent.
@@ -78,7 +80,8 @@ impl TreeChange {
             tree_bytes: self.tree.totals().bytes,
             splices: Splices(&splices),
         };
-        Record { key: &self.key, content: Content::Tree(self.head, piece) }.encode(out);
+        Record { db: self.db, key: &self.key, content: Content::Tree(self.head, piece) }
+            .encode(out);
         piece.is_last
     }
 }
