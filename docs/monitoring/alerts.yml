@@ -129,21 +129,21 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: A restored shard does not serve the slots that moved to it after its backup.
+          summary: A restored shard does not serve the slots or databases that moved to it after its backup.
 
       - alert: StoreSlotMoveFailed
         expr: max by (job, cluster) (store_finding{id="slot-move-failed"}) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: A shard has abandoned a move of slots. No data were lost.
+          summary: A shard has abandoned a move of slots or databases. No data were lost.
 
       - alert: StoreShardDown
         expr: max by (job, cluster) (store_finding{id="shard-down"}) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: Another shard has no leader or cannot be reached, so its slots are not served.
+          summary: Another shard has no leader or cannot be reached, so its slots and databases are not served.
 
       - alert: StoreShardTrouble
         expr: max by (job, cluster) (store_finding{id="shard-trouble"}) > 0

@@ -4,7 +4,7 @@
 /** @import { Shard } from "./update.js" */
 import { element, field, part, patch } from "./dom.js";
 
-/** The target of the events "change", for a new choice, and "own", for a new `ownShard`. */
+/** The target of the event "change", for a new choice. */
 export const choice = new EventTarget();
 
 const inAddress = new URLSearchParams(location.search).get("shard") ?? "";
@@ -34,9 +34,7 @@ export function chooseShard(id) {
  * @param {Shard[]} shards
  */
 export function showChoices(shards) {
-  const before = own;
   own = shards.find(({ is_own }) => is_own)?.id ?? null;
-  if (own !== before) choice.dispatchEvent(new Event("own"));
   document.body.toggleAttribute("data-sharded", own !== null);
   for (const mention of document.querySelectorAll(".own-shard")) patch(mention, `shard ${own}`);
   patch(part("shard-choice"), element("option", { value: "" }, "All shards"),

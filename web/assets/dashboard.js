@@ -10,6 +10,7 @@ import { showFindings } from "./findings.js";
 import { clock } from "./format.js";
 import "./keys.js";
 import { showLoad } from "./load.js";
+import { setPlacement } from "./placement.js";
 import { showQueues } from "./queues.js";
 import { resumeSession } from "./session.js";
 import { showSettings } from "./settings.js";
@@ -32,7 +33,10 @@ let heardAt = 0;
 /** @param {Update} update */
 function show({ status, findings, backups, chosen, events, samples, administered }) {
   const shard = chosenShard();
-  if (status) showChoices(status.shards ?? []);
+  if (status) {
+    showChoices(status.shards ?? []);
+    setPlacement(status.shards ?? []);
+  }
   // The chosen shard is gone, so this update is not about the new choice.
   if (shard !== chosenShard()) return;
   document.body.toggleAttribute("data-administered", administered);
@@ -96,8 +100,7 @@ function showView() {
     part(`${link.getAttribute("href")?.slice(1)}-view`).hidden = link !== current;
   }
   part("entrance").hidden = !current.hasAttribute("data-needs-token");
-  // These views always act on the shard that serves this page.
-  part("shard-choice").hidden = current.hasAttribute("data-own-shard");
+  part("shard-choice").hidden = current.hasAttribute("data-ignores-shard-choice");
   showTraffic();
 }
 addEventListener("hashchange", showView);

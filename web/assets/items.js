@@ -1,12 +1,12 @@
 // Reads and modifies items. Plain items use memcached's meta commands, and others use the JSON
 // endpoints. A plain item is a string in database 0 whose key is valid in memcached.
-// A shard refuses the meta commands that read or write an item.
+// The load balancer forwards both kinds of requests to the shard of the item.
 //
 // Keys are arbitrary bytes, represented here as strings with one character per byte.
 
-import { ownShard } from "./choice.js";
 import { expiryOf } from "./expiry.js";
 import { MAX_LONG_KEY_BYTES, keyOf, toBytes, toChars } from "./names.js";
+import { isUpgrading } from "./placement.js";
 import { Refusal, ask } from "./session.js";
 
 /**
@@ -76,8 +76,11 @@ const isWord = (key) => btoa(key).length <= MAX_KEY_BYTES || (key.length <= MAX_
 /** @param {{ db: number, key: string, type: string }} item */
 export const isPlain = ({ db, key, type }) => db === 0 && type === "string" && key !== "" && isWord(key);
 
-/** @param {Parameters<typeof isPlain>[0]} item */
-const takesMetaCommands = (item) => ownShard() === null && isPlain(item);
+/**
+ * Shards refuse the meta commands that read or write an item until all of them are upgraded.
+ * @param {Parameters<typeof isPlain>[0]} item
+ */
+const takesMetaCommands = (item) => !isUpgrading() && isPlain(item);
 
 /**
  * Whether a change has failed because somebody else changed the item first.
@@ -261,7 +264,7 @@ async function store(key, text, seconds, flags) {
  */
 export async function create(db, name, text, seconds) {
   const key = keyOf(name, db === 0 ? MAX_KEY_BYTES : MAX_LONG_KEY_BYTES);
-  if (db !== 0 || ownShard() !== null) {
+  if (db !== 0 || isUpgrading()) {
     const ttl_ms = seconds === Infinity ? null : Math.round(seconds * 1000);
     await post("/api/change", db, key, { value: btoa(toChars(valueOf(text))), ttl_ms });
     return key;

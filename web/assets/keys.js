@@ -1,8 +1,7 @@
 // The key browser: a list filtered by database and by prefix or pattern, next to the open or new
-// item. A watch keeps both up to date.
+// item. A watch keeps both up to date, unless the database is spread over shards.
 
 /** @import { Item } from "./items.js" */
-import { choice, ownShard } from "./choice.js";
 import { element, field, part, patch } from "./dom.js";
 import { aboutElements, showElements } from "./elements.js";
 import { expiryPhrase } from "./expiry.js";
@@ -11,6 +10,7 @@ import * as items from "./items.js";
 import { focusKeys, markOpen, onOpen, showKeys } from "./keytable.js";
 import { Listing } from "./listing.js";
 import { keyOf, nameOf, patternOf, textOf } from "./names.js";
+import { describePlacement, isSpread, isUpgrading, placement } from "./placement.js";
 import { isLoggedIn, messageOf, onSubmit, session, tell } from "./session.js";
 import { newsOf } from "./watch.js";
 
@@ -42,17 +42,24 @@ onOpen((key) => {
 /** Renders the rows and returns a summary. */
 function draw() {
   showKeys(listing.rows);
+  showPlacement();
   part("more").hidden = listing.pages === 0 || !listing.hasMore;
   return listing.trouble ? `${summary()} (${listing.trouble})` : summary();
 }
 
 function summary() {
   const { db, prefix, pattern, hasMore, rows: { size } } = listing;
-  const where = ownShard() === null ? "" : ` in shard ${ownShard()}`;
-  if (size) return `${hasMore ? "The first " : ""}${size} key${size === 1 ? "" : "s"}${where}`;
-  if (hasMore) return `No key was found${where} so far.`;
-  if (pattern !== null) return `No key${where} matches this.`;
-  return prefix ? `No key${where} starts with this prefix.` : `Database ${db} has no keys${where} yet.`;
+  if (size) return `${hasMore ? "The first " : ""}${size} key${size === 1 ? "" : "s"}`;
+  if (hasMore) return "No key was found so far.";
+  if (pattern !== null) return "No key matches this.";
+  return prefix ? "No key starts with this prefix." : `Database ${db} has no keys yet.`;
+}
+
+function showPlacement() {
+  const advice = isSpread(listing.db) ? " Its list does not update by itself: press Show." : "";
+  patch(part("placement"), describePlacement(listing.db) + advice);
+  part("upgrading").hidden = !isUpgrading();
+  part("database").hidden = isUpgrading();
 }
 
 /**
@@ -95,13 +102,14 @@ async function reading(work) {
 }
 
 /**
- * Restarts the watch, unless the tab is hidden: browsers allow six connections per origin. Shards
- * do not support watches.
+ * Restarts the watch, unless the tab is hidden: browsers allow six connections per origin. A spread
+ * database cannot be watched.
  */
 function watchAgain() {
   watching.abort();
   watching = new AbortController();
-  if (readings === 0 && listing.pages > 0 && isSeen() && !document.hidden && ownShard() === null) watch(watching.signal);
+  if (isSpread(listing.db)) patch(part("not-live"));
+  else if (readings === 0 && listing.pages > 0 && isSeen() && !document.hidden) watch(watching.signal);
 }
 
 /** @param {AbortSignal} signal */
@@ -128,7 +136,7 @@ async function step(signal) {
   const followed = listing;
   // After an error, check for recovery with a poll that returns immediately.
   if (part("not-live").textContent) {
-    const { trouble } = await newsOf(new Listing(0, ""), undefined, signal);
+    const { trouble } = await newsOf(new Listing(followed.db, ""), undefined, signal);
     if (trouble) throw new Error(trouble);
     patch(part("not-live"));
   }
@@ -377,10 +385,8 @@ function listIfSeen() {
 document.addEventListener("visibilitychange", watchAgain);
 session.addEventListener("login", listIfSeen);
 addEventListener("hashchange", listIfSeen);
-choice.addEventListener("own", () => {
-  patch(part("not-live"));
-  listIfSeen();
-});
+placement.addEventListener("update", showPlacement);
+placement.addEventListener("change", listIfSeen);
 session.addEventListener("logout", () => {
   watching.abort();
   listing = new Listing(0, "");

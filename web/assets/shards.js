@@ -1,27 +1,41 @@
-// The shards of a sharded deployment, with their slots, memory and load.
+// The shards of a sharded deployment, with their databases, slots, memory and load.
 
-/** @import { Shard } from "./update.js" */
+/** @import { Range, Shard } from "./update.js" */
 import { chooseShard, chosenShard } from "./choice.js";
 import { element, part, patch } from "./dom.js";
 import { bytes, count, exact } from "./format.js";
+import { isSpread, movingFrom } from "./placement.js";
 
 /** The maximum number of slot ranges that a cell lists. */
 const MAX_RANGES = 3;
 
-/** @param {Shard["slots"]} ranges */
-const countSlots = (ranges) => ranges.reduce((sum, { first, last }) => sum + last - first + 1, 0);
+/** @param {Range[]} ranges */
+const sizeOf = (ranges) => ranges.reduce((sum, { first, last }) => sum + last - first + 1, 0);
 
-/** @param {Shard["slots"]} ranges */
+/** @param {Range[]} ranges */
+const listRanges = (ranges) => ranges.map(({ first, last }) => (first === last ? `${first}` : `${first}–${last}`));
+
+/** @param {Range[]} ranges */
 function formatSlots(ranges) {
-  if (ranges.length > MAX_RANGES) return `${exact(countSlots(ranges))} scattered slots`;
-  return ranges.map(({ first, last }) => (first === last ? `${first}` : `${first}–${last}`)).join(", ") || "none";
+  if (ranges.length > MAX_RANGES) return `${exact(sizeOf(ranges))} scattered slots`;
+  return listRanges(ranges).join(", ") || "none";
 }
 
-/** @param {Shard["moves"]} moves */
-function currentMove({ transfers, progress }) {
-  const current = transfers?.[0];
-  const text = current && `moving ${formatSlots(current.slots)} to shard ${current.to} (${progress?.percent ?? 0}%)`;
-  return text ? [element("small", { class: "soft" }, text)] : [];
+/**
+ * Returns the cells with a shard's databases and hash slots, each with those that are moving away.
+ * @param {Shard} shard
+ */
+function placementCells(shard) {
+  const { databases, slots, moves: { transfers, progress } } = shard;
+  const moving = movingFrom(shard);
+  /** @param {string} what */
+  const note = (what) => element("small", { class: "soft" }, `moving ${what} to shard ${transfers?.[0].to} (${progress?.percent ?? 0}%)`);
+  const owned = [...(isSpread(0) && slots.length ? ["part of 0"] : []), ...listRanges(databases)];
+  const leaving = `database${sizeOf(moving.databases) === 1 ? "" : "s"} ${listRanges(moving.databases).join(", ")}`;
+  return [
+    element("td", { class: "databases", "data-label": "Databases" }, owned.join(", ") || "none", ...(moving.databases.length ? [note(leaving)] : [])),
+    element("td", { class: "slots", "data-label": "Slots" }, formatSlots(slots), ...(moving.slots.length ? [note(formatSlots(moving.slots))] : [])),
+  ];
 }
 
 /**
@@ -58,14 +72,15 @@ function usageCells(usage) {
  * The attributes of the row and its link never change, so that an update does not move the focus.
  * @param {Shard} shard
  */
-function row({ id, is_own, state, slots, moves, hosts, usage }) {
+function row(shard) {
+  const { id, is_own, state, hosts, usage } = shard;
   const isServing = state === "serving";
   const link = element("a", { href: `?shard=${id}`, "data-shard": id }, `Shard ${id}`);
   return element("tr", {},
     element("th", { scope: "row" }, link, ...(is_own ? [" ", element("small", { class: "soft" }, "this host")] : [])),
     element("td", id === chosenShard() ? { class: "state chosen" } : { class: "state" },
       element("span", { class: "badge", "data-state": isServing ? "good" : "critical" }, state.replace("-", " "))),
-    element("td", { class: "slots", "data-label": "Slots" }, formatSlots(slots), ...currentMove(moves)),
+    ...placementCells(shard),
     element("td", { class: "address", "data-label": "Master" }, hosts[0] ?? "–"),
     ...usageCells(usage));
 }
@@ -73,10 +88,11 @@ function row({ id, is_own, state, slots, moves, hosts, usage }) {
 /** @param {Shard[]} shards */
 export function showShards(shards) {
   patch(part("shard-rows"), ...shards.map(row));
-  const served = countSlots(shards.filter(({ state }) => state === "serving").flatMap(({ slots }) => slots));
+  const served = sizeOf(shards.filter(({ state }) => state === "serving").flatMap(({ slots }) => slots));
   patch(part("shard-total"),
     element("th", { scope: "row" }, element("a", { href: "?", "data-shard": "" }, "All shards")),
     element("td", { class: "state" }),
+    element("td", { class: "databases", "data-label": "Databases" }, `0 is ${isSpread(0) ? "spread" : "whole"}`),
     element("td", { class: "slots", colspan: 2, "data-label": "Slots" }, `${exact(served)} served`),
     ...usageCells(totalUsage(shards)));
 }

@@ -38,13 +38,22 @@ export interface Status {
   shards?: Shard[];
 }
 
+/** Both ends are included. */
+export interface Range {
+  first: number;
+  last: number;
+}
+
 export interface Shard {
   id: number;
   is_own: boolean;
   state: string;
-  slots: { first: number; last: number }[];
+  /** The hash slots. */
+  slots: Range[];
+  /** The numbers of the whole databases. */
+  databases: Range[];
   moves: {
-    transfers?: { to: number; slots: { first: number; last: number }[] }[];
+    transfers?: { to: number; slots: Range[] }[];
     progress?: { percent: number };
   };
   hosts: string[];

@@ -25,6 +25,7 @@ mod health;
 mod metrics;
 mod node;
 mod port;
+mod submit;
 mod systemd;
 
 pub use node::{Administrator, HttpAccess, Node};

@@ -13,7 +13,7 @@ use cluster::json::Json;
 use cluster::readiness::{self, NotReady, WaitingFor};
 use cluster::status::{NodeKind, Status, read_json};
 use frontend::channels::OtherShards;
-use frontend::{Batch, Counters, FinishedBatch, Service, return_channel};
+use frontend::{Counters, Service};
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use model::request::Request;
 use model::shards::ShardId;
@@ -21,10 +21,7 @@ use model::transaction::{ReplyEncoding, Transaction, put_single};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::auth::Token;
-
-/// How long after its deadline a request is abandoned. The node replies sooner unless its thread is
-/// busy, as when a starting server reads its disk.
-const REPLY_MARGIN: Duration = Duration::from_millis(500);
+use crate::submit::submit;
 
 /// How long a reply from the node is cached, so that frequent scrapes put almost no load on it.
 const CACHE_TTL: Duration = Duration::from_millis(200);
@@ -174,7 +171,12 @@ impl Node {
     /// Sends a request directly to the node, bypassing the client port with its limits and
     /// counters. Returns `None` if there is no reply.
     pub(crate) async fn call(&self, request: Request) -> Option<Bytes> {
-        submit(&*self.service, request).await
+        self.call_all(vec![request]).await
+    }
+
+    /// Like [`Node::call`], for a pipeline. Returns the replies one after another.
+    pub(crate) async fn call_all(&self, requests: Vec<Request>) -> Option<Bytes> {
+        submit(&*self.service, requests).await
     }
 
     /// Sends one of the dashboard's commands to a load balancer of another shard. Returns `None` if
@@ -185,7 +187,7 @@ impl Node {
         let command =
             Transaction::new(body.freeze(), ReplyEncoding::Packed, DEFAULT_MAX_VALUE_BYTES);
         let service = self.other_shards.as_ref()?.service(shard);
-        submit(&*service, Request::Transaction(command.ok()?)).await
+        submit(&*service, vec![Request::Transaction(command.ok()?)]).await
     }
 
     /// Checks whether the node is ready; see [`readiness`].
@@ -224,17 +226,5 @@ impl Node {
         let request = Request::Stats { what: Bytes::from_static(what.as_bytes()) };
         let reply = self.call(request).await.unwrap_or_default();
         read_json("report", &reply).ok_or_else(|| "it is starting or stopping".to_owned())
-    }
-}
-
-/// Sends a request to `service`, and returns the reply unless the request fails or times out.
-async fn submit(service: &dyn Service, request: Request) -> Option<Bytes> {
-    let (origin, answered) = return_channel();
-    let batch = Batch::new(vec![request], BytesMut::new(), 0, origin);
-    let timeout = batch.time_left() + REPLY_MARGIN;
-    service.call(batch);
-    match tokio::time::timeout(timeout, answered).await {
-        Ok(FinishedBatch { out, complete: true, .. }) => Some(out.into_text().freeze()),
-        _ => None,
     }
 }

@@ -22,7 +22,7 @@ use model::transaction::{Builder, Reply};
 use serde_json::{Value, json};
 
 use super::MAX_ITEM_BYTES;
-use super::calls::{ApiError, call, invalid, run, unexpected};
+use super::calls::{ApiError, call, invalid, run_each, unexpected};
 use crate::node::Node;
 
 /// The maximum number of elements in a page.
@@ -49,22 +49,21 @@ pub(super) async fn add_lengths(
     db: u8,
     rows: Vec<(&[u8], &mut Value)>,
 ) -> Result<(), ApiError> {
-    let mut commands = Builder::default();
+    let mut transactions = Vec::new();
     let mut collection_rows = Vec::new();
     for (key, row) in rows {
         if let Some(item_type) =
             row["type"].as_str().and_then(|name| parse_collection_type(name.as_bytes()))
         {
-            commands.then(&[item_type.info().length_command.as_bytes(), key]);
+            let mut command = Builder::default();
+            command.then(&[item_type.info().length_command.as_bytes(), key]);
+            transactions.push(command);
             collection_rows.push(row);
         }
     }
-    if collection_rows.is_empty() {
-        return Ok(());
-    }
-    let replies = run(node, db, &commands).await?.ok_or_else(unexpected)?;
+    let replies = run_each(node, db, &transactions).await?;
     for (row, reply) in collection_rows.into_iter().zip(replies) {
-        if let Reply::Integer(length) = reply {
+        if let [Reply::Integer(length)] = reply[..] {
             row["length"] = length.into();
         }
     }

@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::ApiResult;
-use super::calls::{ApiError, call, invalid, refused, run, unexpected};
+use super::calls::{ApiError, call, invalid, refused, run, run_each, unexpected};
 use super::collections::{self, CollectionView};
 use crate::node::Node;
 
@@ -108,19 +108,17 @@ async fn describe(
         Reply::Bulk(key) => Some(&**key),
         _ => None,
     }));
-    if keys.is_empty() {
-        return Ok(Vec::new());
-    }
-    let mut commands = Builder::default();
-    for key in &keys {
+    let transactions = Vec::from_iter(keys.iter().map(|key| {
+        let mut commands = Builder::default();
         for name in ["type", "strlen", "pttl"] {
             commands.then(&[name.as_bytes(), key]);
         }
-    }
-    let replies = run(node, db, &commands).await?.ok_or_else(unexpected)?;
-    let rows = keys.iter().zip(replies.chunks(3)).filter_map(|(key, replies)| {
+        commands
+    }));
+    let replies = run_each(node, db, &transactions).await?;
+    let rows = keys.iter().zip(&replies).filter_map(|(key, replies)| {
         // A TTL of -2 means that the key no longer exists. `STRLEN` fails for a collection.
-        let [Reply::Status(name), length, Reply::Integer(ttl_ms @ -1..)] = replies else {
+        let [Reply::Status(name), length, Reply::Integer(ttl_ms @ -1..)] = &replies[..] else {
             return None;
         };
         let bytes = if let Reply::Integer(bytes) = length { Some(bytes) } else { None };

@@ -21,6 +21,9 @@
 //!
 //! Transfer, remove and backup are *orders*: an operator's requests to the leader. Only load
 //! balancers serve these three routes.
+//!
+//! With shards, a load balancer reaches the items of all of them. A server refuses requests that need
+//! another shard.
 
 mod calls;
 mod collections;
@@ -41,8 +44,12 @@ use axum::routing::post;
 use base::telemetry::{audit, log_levels};
 use bytes::{Bytes, BytesMut};
 use cluster::control::{Order, OrderOutcome};
+use cluster::status::NodeKind;
+use model::commands::GET_LAYOUT;
 use model::operation::{Target, packed_keys};
 use model::request::{ListFormat, Request};
+use model::shards::{Layout, Slots};
+use model::transaction::Reply;
 use protocol::Parsed;
 use protocol::memcached::Parser;
 use tokio::sync::mpsc;
@@ -105,7 +112,25 @@ async fn read(State(node): State<Arc<Node>>, line: Bytes) -> Response {
         let why = "Only mg, me and ml are allowed here, without flags that write.\n";
         return (StatusCode::BAD_REQUEST, why).into_response();
     };
+    if matches!(request, Request::List(_)) && would_list_one_shard(&node).await {
+        return calls::other_shard().into_response();
+    }
     forward_to_node(&node, request).await
+}
+
+/// Returns whether the node is a server whose shard has only a part of database 0. Its listing would
+/// silently omit the keys of the other shards. If the store is unavailable, the listing reports that.
+async fn would_list_one_shard(node: &Node) -> bool {
+    if node.kind != NodeKind::Server {
+        return false;
+    }
+    let reply = calls::call(node, 0, &[GET_LAYOUT.as_bytes()]).await;
+    let Ok(Reply::Array(parts)) = reply else { return false };
+    let Some(Reply::Bulk(json)) = parts.first() else { return false };
+    String::from_utf8_lossy(json).parse::<Layout>().is_ok_and(|layout| {
+        let owned = layout.slots.slots_of(layout.own).hash_slots();
+        layout.is_established() && layout.forwards() && owned != Slots::of_database(0)
+    })
 }
 
 async fn forward_to_node(node: &Node, request: Request) -> Response {

@@ -6,7 +6,8 @@
 //! - The changes (`cleared`, `keys` and `item_changed`) and the next `place`. `is_crowded` is true
 //!   if too many browsers were already waiting, so that this request did not wait.
 //! - `{"is_stale": true}`, which means that the page must list its keys again.
-//! - `{"trouble": "..."}`, which explains why watching is currently not possible.
+//! - `{"trouble": "..."}`, which explains why watching is currently not possible. A database that is
+//!   spread over shards cannot be watched.
 //!
 //! Keys are in base64, and a `pattern` may be given instead of the prefix. The `place` is a
 //! position in the history of events. A request without one returns immediately with the current

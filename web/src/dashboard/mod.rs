@@ -79,6 +79,7 @@ const FILES: &[(&str, &str, &str)] = &[
     asset!("listing.js", SCRIPT),
     asset!("load.js", SCRIPT),
     asset!("names.js", SCRIPT),
+    asset!("placement.js", SCRIPT),
     asset!("queues.js", SCRIPT),
     asset!("ranking.js", SCRIPT),
     asset!("session.js", SCRIPT),
