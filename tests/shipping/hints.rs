@@ -68,6 +68,10 @@ const MENTIONS: &[&str] = &[
     // These need hosts, a number or a restored shard. `processes/shards` plays them.
     "store up --shards",
     "store shards add",
+    "store shards move --database",
+    "store shards move --database 0",
+    "store shards move --database N --to S",
+    "store shards spread",
     "store shards remove",
     "store shards remove {id} --accept-loss",
     "store shards form",

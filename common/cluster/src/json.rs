@@ -7,6 +7,7 @@
 use crate::control::{Report, ToLb, ToPeer, ToServer};
 use crate::overview::Overview;
 use crate::shards::Greeting;
+use crate::spread_audit::AuditReport;
 use crate::status::{ClusterEvent, Status};
 
 /// A message that is encoded as JSON.
@@ -38,4 +39,14 @@ macro_rules! codecs {
     )*};
 }
 
-codecs!(ToLb, ToServer, ToPeer, Report, Greeting, Overview, Status, Vec<ClusterEvent>);
+codecs!(
+    ToLb,
+    ToServer,
+    ToPeer,
+    Report,
+    Greeting,
+    Overview,
+    Status,
+    Vec<ClusterEvent>,
+    Option<AuditReport>
+);

@@ -13,4 +13,5 @@ pub mod readiness;
 pub mod rivals;
 pub mod samples;
 pub mod shards;
+pub mod spread_audit;
 pub mod status;

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use model::shards::{Grant, Layout, Member, ShardId, SlotRange, Slots, Transfer};
+use model::shards::{Grant, Layout, Member, ShardId, SlotRange, Slots, Transfer, first_slot_of};
 use serde::{Deserialize, Serialize};
 
 /// A load balancer's periodic message to a load balancer of another shard.
@@ -146,6 +146,37 @@ pub struct ShardStatus {
     /// The settings in which the shard differs from the one that produced the status. `users`
     /// stands for the users and their permissions.
     pub differing_settings: Vec<String>,
+}
+
+impl ShardStatus {
+    /// Returns whether the shard owns database 0 as a whole.
+    pub fn has_whole_database_0(&self) -> bool {
+        self.databases.iter().any(|range| range.contains(0))
+    }
+
+    /// Returns the shard's hash slots and database slots.
+    pub fn owned(&self) -> Slots {
+        let numbers = self.databases.iter().flat_map(|range| range.first.max(1)..=range.last);
+        let databases = numbers.map(|db| SlotRange::single(first_slot_of(db)));
+        self.slots.iter().copied().chain(databases).collect()
+    }
+}
+
+/// Returns whether database 0 is whole in the deployment of these `shards`.
+pub fn is_database_0_whole(shards: &[ShardStatus]) -> bool {
+    shards.iter().any(ShardStatus::has_whole_database_0)
+}
+
+/// Like [`Slots::describe`], but names database 0 in place of its slots if it `is_whole`.
+pub fn describe_slots(slots: &Slots, is_whole: bool) -> String {
+    if !is_whole || slots.hash_slots() != Slots::of_database(0) {
+        return slots.describe();
+    }
+    let numbers = [0].into_iter().chain(slots.databases()).map(SlotRange::single);
+    match Slots::from_iter(numbers) {
+        numbers if numbers.count() == 1 => "database 0".to_owned(),
+        numbers => format!("the databases {numbers}"),
+    }
 }
 
 /// The state of a shard's slot moves, as a summary of its [`Moves`](model::shards::Moves).

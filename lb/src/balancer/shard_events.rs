@@ -1,5 +1,5 @@
-//! Records events about the [shards](model::shards) of the deployment: outages, new masters, slot
-//! moves, and shards that join or leave.
+//! Records events about the [shards](model::shards) of the deployment: outages, new masters, moves
+//! of slots and databases, and shards that join or leave.
 //!
 //! The events are derived by comparing the shards' statuses with those of the previous check. A
 //! move that begins and ends between two checks is still listed, because its slots change owners.
@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::shards::{ShardState, ShardStatus};
+use cluster::shards::{ShardState, ShardStatus, describe_slots, is_database_0_whole};
 use model::shards::{ShardId, Slots, Transfer};
 
 use super::Balancer;
@@ -59,6 +59,10 @@ impl ShardHistory {
     fn update(&mut self, now: Duration, statuses: Vec<ShardStatus>) -> Vec<(Severity, String)> {
         let mut events = Vec::new();
         let is_first_check = self.shards.is_empty();
+        let was_whole = self.shards.values().any(|known| known.status.has_whole_database_0());
+        if was_whole && !is_database_0_whole(&statuses) {
+            events.push((Severity::Info, "database 0 is now spread over the shards".to_owned()));
+        }
         for status in &statuses {
             let id = status.id;
             let known = self.shards.entry(id).or_insert_with(|| {
@@ -121,14 +125,15 @@ fn move_changes(
 ) -> Vec<(Severity, String)> {
     let id = after.id;
     let mut events = Vec::new();
-    let owned = slots_of(after);
+    let owned = after.owned();
+    let describe = |slots: &Slots| describe(slots, is_database_0_whole(all));
     let is_reachable = after.state != ShardState::Unreachable;
     let [old, new] = [before, after].map(|it| &it.moves.transfers);
 
     let begun = new.first().filter(|current| Some(*current) != old.first());
-    let given = &slots_of(before) - &owned;
+    let given = &before.owned() - &owned;
     for target in all.iter().filter(|_| !given.is_empty()) {
-        let moved = &given & &slots_of(target);
+        let moved = &given & &target.owned();
         if !moved.is_empty() {
             let text = format!("shard {id} has moved {} to shard {}", describe(&moved), target.id);
             events.push((Severity::Info, text));
@@ -152,13 +157,10 @@ fn move_changes(
     events
 }
 
-fn slots_of(shard: &ShardStatus) -> Slots {
-    shard.slots.iter().copied().collect()
-}
-
-/// Names a set of slots briefly, as in "slot 7", "100 slots (0-99)" or "4096 slots".
-fn describe(slots: &Slots) -> String {
+/// Names a set of slots briefly, as in "slot 7", "100 slots (0-99)", "4096 slots" or "database 3".
+fn describe(slots: &Slots, is_whole: bool) -> String {
     match slots.count() {
+        _ if is_whole || slots.hash_slots() != *slots => describe_slots(slots, is_whole),
         1 => format!("slot {slots}"),
         count if slots.ranges().len() <= MAX_LISTED_RANGES => format!("{count} slots ({slots})"),
         count => format!("{count} slots"),
@@ -221,6 +223,27 @@ mod tests {
         assert_eq!(events([before(), copying(), copying(), closing(), after()]), [begun, moved]);
         assert_eq!(events([before(), closing(), after()]), [moved]);
         assert_eq!(events([before(), after()]), [moved]);
+    }
+
+    #[test]
+    fn moves_of_whole_databases_and_spreading_are_logged() {
+        let with = |id, is_whole: bool, databases: &str| {
+            let slots = Vec::from_iter(is_whole.then_some(SlotRange::ALL));
+            let databases = databases.parse::<Slots>().unwrap_or_default().ranges().to_vec();
+            ShardStatus { slots, databases, ..shard(id, 0, 0) }
+        };
+        let listed = events([
+            vec![with(1, true, "0-255"), with(2, false, "")],
+            vec![with(1, true, "0-2,4-255"), with(2, false, "3")],
+            vec![with(1, false, "1-2,4-255"), with(2, true, "0,3")],
+            vec![with(1, false, "1-2,4-255"), with(2, true, "3")],
+        ]);
+        let expected = [
+            "shard 1 has moved database 3 to shard 2",
+            "shard 1 has moved database 0 to shard 2",
+            "database 0 is now spread over the shards",
+        ];
+        assert_eq!(listed, expected);
     }
 
     #[test]

@@ -1,11 +1,9 @@
 //! Checks the shards of a [sharded deployment](model::shards). A *shard* is a cluster that owns
-//! some of the 16,384 *slots* to which keys are mapped. The *own* shard is the one that produced
-//! the status.
-
-use model::shards::{count_slots, format_slots};
+//! whole databases, or some of the 16,384 *slots* of database 0. The *own* shard is the one that
+//! produced the status.
 
 use super::finding::{Finding, Kind};
-use crate::shards::{ShardState, ShardStatus};
+use crate::shards::{ShardState, ShardStatus, describe_slots, is_database_0_whole};
 use crate::status::Status;
 
 /// Returns the findings about each shard: its state, the settings in which it differs from the own
@@ -50,12 +48,12 @@ fn check_moves(status: &Status, shard: &ShardStatus) -> impl Iterator<Item = Fin
         Finding::new(
             Kind::SlotsMissing,
             format!(
-                "shard {id} lacks the keys of the slots {} and does not serve them, because it was \
-                 restored from a backup taken before it received those slots, or because a shard \
+                "shard {id} lacks the keys of {} and does not serve them, because it was \
+                 restored from a backup taken before it received them, or because a shard \
                  was restored or replaced while they were moving",
-                moves.missing
+                describe_slots(&moves.missing, is_database_0_whole(&status.shards))
             ),
-            "restore the shard from a newer backup, or serve the slots without their keys with \
+            "restore the shard from a newer backup, or accept the loss of those keys with \
              `store shards form --accept-loss`",
         )
     });
@@ -64,7 +62,7 @@ fn check_moves(status: &Status, shard: &ShardStatus) -> impl Iterator<Item = Fin
     let outdated = last_backup_ms.is_some_and(|at| at < moves.moved_at_ms).then(|| {
         Finding::new(
             Kind::BackupBeforeMove,
-            format!("slots have moved since the last scheduled backup of shard {id}"),
+            format!("keys have moved since the last scheduled backup of shard {id}"),
             "a new one follows by itself once the moves have ended. To back up all shards now, run \
              `store backup DIR`",
         )
@@ -74,13 +72,14 @@ fn check_moves(status: &Status, shard: &ShardStatus) -> impl Iterator<Item = Fin
 
 /// Reports a shard that does not serve its slots, or another shard that has problems of its own.
 fn check_state(shard: &ShardStatus) -> Option<Finding> {
-    let ShardStatus { id, slots, hosts, .. } = shard;
-    let consequence = match count_slots(slots) {
-        0 => "it owns no slots".to_owned(),
-        _ => format!("its slots {} are not served", format_slots(slots)),
+    let ShardStatus { id, hosts, .. } = shard;
+    let slots = shard.owned();
+    let consequence = match slots.is_empty() {
+        true => "it owns no slots or databases".to_owned(),
+        false => format!("does not serve {}", describe_slots(&slots, shard.has_whole_database_0())),
     };
     let look = format!("`store status --lb {}` shows that shard", hosts[0]);
-    // Clients notice that a shard is down only if it owns slots.
+    // Clients notice that a shard is down only if it owns slots or databases.
     let down = if slots.is_empty() { Kind::ShardTrouble } else { Kind::ShardDown };
     let (kind, problem, advice) = match shard.state {
         // The other health checks already report the own shard's problems.

@@ -54,6 +54,9 @@ impl Request {
                 Some(PERMISSIONS_PROBE) if scope.is_confined() || scope.rules.is_some() => {
                     Err(Denial::Command("stats"))
                 }
+                // The audit of `store shards spread` reveals the keys and clients of all users.
+                Some(b"audit") if scope.is_confined() => Err(Denial::Command("monitor")),
+                Some(b"audit") => scope.check_as("monitor", Keyspace::Prefix(b"")),
                 Some(b"reset") => scope.check_selectors_as("config|resetstat", Keyspace::Unnamed),
                 _ => scope.check_as("info", Keyspace::Unnamed),
             },

@@ -134,7 +134,7 @@ impl ClusterSettings {
             let (value, source) = match (self.entry(setting.name), own) {
                 (Some(entry), _) => (&*entry.value, entry.source.in_words()),
                 (None, Some(own)) => (&**own, format!("an option of {node}, not of the cluster")),
-                (None, None) => (default, "default".to_owned()),
+                (None, None) => (self.value_or_default(setting.name), "default".to_owned()),
             };
             let value = format_value(setting.name, value).replace(char::is_control, " ");
             Shown { name: setting.name.to_owned(), value, source }

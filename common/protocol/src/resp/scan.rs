@@ -241,13 +241,16 @@ pub fn take_footprints(requests: &[Request], replies: &mut Replies) -> Option<Ve
         it.tracked() != Tracked::Nothing && reply.chunk().starts_with(b"*")
     };
     let attachments = take_attachments(requests, replies, is_wrapped)?;
-    let decoded = attachments.iter().map(|it| Footprint::decode_all(it));
+    let decoded = attachments.iter().map(|(_, it)| Footprint::decode_all(it));
     decoded.collect::<Option<Vec<_>>>().map(|all| all.concat())
 }
 
-/// Removes the encoded [`ScriptCalls`] from the replies to `requests` and returns them, or `None`
-/// if any is malformed. Within a reply, they precede the footprint.
-pub fn take_script_calls(requests: &[Request], replies: &mut Replies) -> Option<Vec<Bytes>> {
+/// Removes the encoded [`ScriptCalls`] from the replies to `requests`. Returns them with their
+/// transactions, or `None` if any is malformed. Within a reply, they precede the footprint.
+pub fn take_script_calls<'a>(
+    requests: &'a [Request],
+    replies: &mut Replies,
+) -> Option<Vec<(&'a Transaction, Bytes)>> {
     /// Enough bytes for the mark and the two header lines before it.
     const REPLY_PREFIX_BYTES: usize = 16 + ScriptCalls::MARKER.len();
     take_attachments(requests, replies, |transaction, reply| {
@@ -260,20 +263,20 @@ pub fn take_script_calls(requests: &[Request], replies: &mut Replies) -> Option<
 
 /// Unwraps replies to which the server has attached extra data. Such a reply is an array of two
 /// elements: the extra data and the real reply. This leaves only the real replies in `replies`, and
-/// returns the extra data.
-fn take_attachments(
-    requests: &[Request],
+/// returns the extra data with its transaction.
+fn take_attachments<'a>(
+    requests: &'a [Request],
     replies: &mut Replies,
     is_wrapped: impl Fn(&Transaction, &Replies) -> bool,
-) -> Option<Vec<Bytes>> {
+) -> Option<Vec<(&'a Transaction, Bytes)>> {
     let mut attachments = Vec::new();
     let mut unwrapped = replies.empty_for_rewrite();
     for (request, length) in with_replies(requests).zip(lengths(replies)) {
         let later_bytes = replies.len().checked_sub(length)?;
-        if request.transaction().is_some_and(|it| is_wrapped(it, replies)) {
+        if let Some(transaction) = request.transaction().filter(|it| is_wrapped(it, replies)) {
             take_count(replies).filter(|parts| *parts == 2)?;
             let bytes = take_count(replies).filter(|bytes| bytes + 2 <= replies.len())?;
-            attachments.push(replies.copy_to_bytes(bytes));
+            attachments.push((transaction, replies.copy_to_bytes(bytes)));
             replies.advance(2);
         }
         move_bytes(replies.len().checked_sub(later_bytes)?, replies, &mut unwrapped);

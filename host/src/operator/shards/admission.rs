@@ -10,7 +10,8 @@
 
 use std::time::{Duration, Instant};
 
-use client::transaction::{Reply, TransactionError};
+use client::transaction::{Op, Output, Reply, Transaction, TransactionError};
+use model::commands::SPAN_SLOTS;
 use model::commands::acl::User;
 use model::settings::{
     ACL_USER, ALL, AUTH_FILE, BACKUP_TO, Change, DEFAULT_USER, PasswordHash, Source, USER, VOTERS,
@@ -84,6 +85,16 @@ pub(super) fn admit(data_dir: &DataDir, targets: &[Target], wait: Duration) -> C
     Ok(())
 }
 
+/// Returns whether `target` serves only as a shard, and is none yet. Waits up to `wait` for it to
+/// adopt its servers' options, which decide that.
+pub(super) fn is_vacant(
+    data_dir: &DataDir,
+    target: &Target,
+    wait: Duration,
+) -> CommandResult<bool> {
+    Ok(Party::read(data_dir, target, 1, wait)?.leader.settings.is_vacant())
+}
+
 /// The shard that values are copied from, or a cluster that receives them.
 struct Party<'a> {
     target: &'a Target,
@@ -134,9 +145,20 @@ impl<'a> Party<'a> {
         }
     }
 
+    /// Runs a command on this cluster alone.
     fn command(&self, args: impl IntoIterator<Item = impl AsRef<[u8]>>) -> CommandResult<Reply> {
-        let reply = async { connect(&self.target.clients, REQUEST_TIMEOUT).command(args).await };
-        query::block_on(reply)?.map_err(|error| failure(self.target, &error))
+        let mut transaction = Transaction::new().then([Op::command(args)]);
+        // The load balancers of a shard, even of a removed one, would involve the other shards.
+        if self.leader.settings.joined_layout().is_some() {
+            transaction = transaction.then([Op::command([SPAN_SLOTS])]);
+        }
+        let done =
+            async { connect(&self.target.clients, REQUEST_TIMEOUT).transact(&transaction).await };
+        let done = query::block_on(done)?.map_err(|error| failure(self.target, &error))?;
+        match done.results.into_iter().next() {
+            Some(Output::Reply(reply)) => Ok(reply),
+            _ => Err(failure(self.target, &TransactionError::misfit())),
+        }
     }
 }
 

@@ -81,7 +81,8 @@ impl Deployment {
             let is_shown = |layout: &Layout| {
                 status.shards.iter().any(|shard| {
                     shard.id == layout.own
-                        && shard.slots == layout.slots.slots_of(layout.own).ranges()
+                        && shard.owned() == layout.slots.slots_of(layout.own)
+                        && shard.databases == layout.databases_of(layout.own)
                         && MoveStatus { progress: None, ..shard.moves.clone() }
                             == MoveStatus::new(layout, None)
                 })

@@ -75,6 +75,10 @@ pub fn form(
         statuses.iter().try_for_each(reject_lost_shard)?;
     }
     super::admission::admit(data_dir, targets, wait)?;
+    // A vacant cluster has never served clients, so it has none that growing could break.
+    let may_grow = request.grows && !statuses[0].is_shard;
+    let grows = may_grow && !super::admission::is_vacant(data_dir, &targets[0], wait)?;
+    let request = Request { grows, ..request };
     query::block_on(carry_out(targets, &statuses, request))??;
 
     // Clients can use the deployment once the load balancers have the new layouts and are connected

@@ -8,13 +8,15 @@
 
 use std::time::{Duration, Instant};
 
+use cluster::shards::describe_slots;
+use model::item::Db;
 pub use model::shards::balance::Goal;
 use model::shards::balance::{self, Holdings, Layouts, Plans};
-use model::shards::{ShardId, SlotRange, Slots, Transfer};
+use model::shards::{Layout, ShardId, Slots, Transfer};
 
 use super::deployment::Deployment;
 use crate::operator::query;
-use crate::output::shards::describe_move;
+use crate::output::shards::describe_moves;
 use crate::output::{CommandResult, Failure, say};
 
 /// How often the shards are asked whether their moves have ended.
@@ -51,12 +53,13 @@ impl WaitNotice {
 
 impl Deployment {
     /// Prints the moves that would reach `goal`, assuming that `added` new shards have joined.
+    /// `spreads` is whether database 0 would first be spread if it is whole.
     ///
     /// # Errors
     /// Fails if a shard is unreachable or does not serve all of its slots, or if slots are moving.
-    pub fn preview(&self, goal: &Goal, added: usize) -> CommandResult {
-        let mut holdings = match self.status()?.shards.is_empty() {
-            true => Holdings::from([(1, Slots::from_iter([SlotRange::ALL]))]),
+    pub fn preview(&self, goal: &Goal, added: usize, spreads: bool) -> CommandResult {
+        let (mut holdings, is_whole) = match self.status()?.shards.is_empty() {
+            true => (Holdings::from([(1, Slots::all())]), true),
             false => {
                 let layouts = self.read_needed(goal)?;
                 if layouts.values().any(|layout| !layout.moves.is_idle()) {
@@ -65,12 +68,16 @@ impl Deployment {
                          or run `store shards cancel`",
                     ));
                 }
-                holdings(&layouts)?
+                (holdings(&layouts)?, is_whole(&layouts))
             }
         };
         let new_ids = Vec::from_iter((1..).filter(|id| !holdings.contains_key(id)).take(added));
         holdings.extend(new_ids.into_iter().map(|id| (id, Slots::default())));
-        print_plans(&goal.plan(&holdings, false), "Would move");
+        if is_whole && spreads {
+            say!("Would spread database 0 over the shards, which cannot be undone.");
+        }
+        let is_whole = is_whole && !spreads;
+        print_plans(&goal.plan(&holdings, false, is_whole), is_whole, "Would move");
         Ok(())
     }
 
@@ -81,33 +88,80 @@ impl Deployment {
     /// Fails if a shard is unreachable, or if a move fails or is cancelled. Moves that have been
     /// recorded continue regardless.
     pub fn reach(&self, goal: &Goal) -> CommandResult<bool> {
+        self.reach_if(goal, |_| Ok(()))
+    }
+
+    /// Moves the whole database `db` to the shard `to`, like [`Deployment::reach`]. With
+    /// `is_dry_run`, only prints the move.
+    ///
+    /// # Errors
+    /// Also fails if the database is spread.
+    pub fn move_database(&self, db: Db, to: ShardId, is_dry_run: bool) -> CommandResult<bool> {
+        let check = |layout: &Layout| {
+            if !layout.is_whole(db) {
+                return Err(Failure::refused(
+                    "database 0 is spread over the shards, and cannot move as a whole: move some \
+                     of its slots with --slots or --key",
+                ));
+            }
+            layout.forwards().ok_or_else(|| {
+                Failure::refused(
+                    "databases cannot move until all nodes of all shards run this release: finish \
+                     the upgrade, and repeat this command",
+                )
+            })
+        };
+        let goal = Goal::Gathered(Transfer { to, slots: Slots::of_database(db) });
+        self.read_needed(&goal)?.values().try_for_each(check)?;
+        match is_dry_run {
+            true => self.preview(&goal, 0, false).map(|()| false),
+            false => self.reach_if(&goal, check),
+        }
+    }
+
+    /// Like [`Deployment::reach`], but a shard gets a plan only while its layout passes `check`.
+    fn reach_if(
+        &self,
+        goal: &Goal,
+        check: impl Fn(&Layout) -> CommandResult,
+    ) -> CommandResult<bool> {
         let layouts = self.read_needed(goal)?;
         let ids = Vec::from_iter(layouts.keys().copied());
         let is_resumed =
             layouts.values().any(|it| !it.moves.is_idle() || it.moves.failure.is_some());
         if matches!(goal, Goal::NoEmptyShard)
             && !is_resumed
-            && layouts.values().all(|it| !it.slots.slots_of(it.own).is_empty())
+            && layouts.values().all(|it| !it.slots.slots_of(it.own).hash_slots().is_empty())
         {
             return Ok(false);
         }
         // Let earlier moves finish first, so that the plan starts from a stable distribution.
-        let layouts = self.follow(&ids)?;
-        let plans = goal.plan(&holdings(&layouts)?, is_resumed);
+        let mut layouts = self.follow(&ids)?;
+        // Database 0 is spread as soon as one shard says so. The others may not have heard yet.
+        let is_whole = is_whole(&layouts);
+        layouts.values_mut().for_each(|layout| layout.is_whole = is_whole);
+        layouts.values().try_for_each(&check)?;
+        let plans = goal.plan(&holdings(&layouts)?, is_resumed, is_whole);
         // Each source checks its own plan too, but by then the plans of others may be running.
         let mut checks = plans.iter().map(|(id, plan)| layouts[id].check_targets(plan));
         checks.try_for_each(|check| check.map_err(Failure::refused))?;
-        print_plans(&plans, "Moving");
+        print_plans(&plans, is_whole, "Moving");
         // Also update the shards that give nothing away, to clear their earlier failures.
         for id in &ids {
             let plan = plans.get(id).cloned().unwrap_or_default();
-            self.update(*id, |layout| layout.start_moves(plan.clone()).map_err(Failure::refused))?;
+            self.update(*id, |layout| {
+                layout.is_whole &= is_whole;
+                if !plan.is_empty() {
+                    check(layout)?;
+                }
+                layout.start_moves(plan.clone()).map_err(Failure::refused)
+            })?;
         }
         if plans.is_empty() {
             return Ok(false);
         }
         say!(
-            "The shards continue to move slots even if this command is interrupted. To stop them, \
+            "The shards continue the move even if this command is interrupted. To stop them, \
              run `store shards cancel`."
         );
 
@@ -118,7 +172,7 @@ impl Deployment {
         match plans.values().flatten().all(has_arrived) {
             true => Ok(true),
             false => Err(Failure::refused(
-                "the move was cancelled: `store status` shows where the slots are",
+                "the move was cancelled: `store status` shows where the slots and databases are",
             )),
         }
     }
@@ -171,7 +225,7 @@ impl Deployment {
 
     /// Waits until none of the shards `ids` is moving slots, and returns their layouts. Prints the
     /// progress in the meantime.
-    fn follow(&self, ids: &[ShardId]) -> CommandResult<Layouts> {
+    pub(super) fn follow(&self, ids: &[ShardId]) -> CommandResult<Layouts> {
         let (mut heard_at, mut printed_at) = (Instant::now(), Instant::now());
         let mut printed = Vec::new();
         let mut notice = WaitNotice::new();
@@ -201,7 +255,7 @@ impl Deployment {
             if printed_at.elapsed() >= PROGRESS_INTERVAL
                 && let Ok(status) = self.status()
             {
-                let lines = Vec::from_iter(status.shards.iter().filter_map(describe_move));
+                let lines = Vec::from_iter(describe_moves(&status.shards));
                 lines
                     .iter()
                     .filter(|line| !printed.contains(*line))
@@ -213,16 +267,25 @@ impl Deployment {
     }
 }
 
-fn holdings(layouts: &Layouts) -> CommandResult<Holdings> {
+/// Returns whether database 0 is whole, which it is until the first shard has spread it.
+pub(super) fn is_whole(layouts: &Layouts) -> bool {
+    layouts.values().all(|layout| layout.is_whole)
+}
+
+pub(super) fn holdings(layouts: &Layouts) -> CommandResult<Holdings> {
     balance::holdings(layouts).map_err(Failure::refused)
 }
 
-fn print_plans(plans: &Plans, verb: &str) {
+fn print_plans(plans: &Plans, is_whole: bool, verb: &str) {
     if plans.is_empty() {
-        say!("No slots need to move.");
+        say!("Nothing needs to move.");
     }
     for (from, transfers) in plans {
         for Transfer { to, slots } in transfers {
+            if is_whole || slots.hash_slots() != *slots {
+                say!("{verb} {} from shard {from} to shard {to}", describe_slots(slots, is_whole));
+                continue;
+            }
             let (count, plural) = (slots.count(), if slots.count() == 1 { "" } else { "s" });
             say!("{verb} {count} slot{plural} from shard {from} to shard {to}: {slots}");
         }

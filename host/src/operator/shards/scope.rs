@@ -197,7 +197,7 @@ fn has_host(dir: &DataDir, hosts: &[SocketAddr]) -> bool {
 }
 
 /// Calls `work` for each item on a thread of its own, so that the timeouts do not add up.
-fn concurrently<I: Sync, T: Send>(items: &[I], work: impl Fn(&I) -> T + Sync) -> Vec<T> {
+pub(super) fn concurrently<I: Sync, T: Send>(items: &[I], work: impl Fn(&I) -> T + Sync) -> Vec<T> {
     thread::scope(|scope| {
         let threads = Vec::from_iter(items.iter().map(|item| scope.spawn(|| work(item))));
         let results = threads.into_iter().map(thread::ScopedJoinHandle::join);

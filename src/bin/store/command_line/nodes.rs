@@ -50,8 +50,9 @@ pub(crate) struct UpArgs {
     /// they observed
     #[arg(long, conflicts_with = "foreground")]
     pub(crate) demo: bool,
-    /// Divide the keys among this many shards, for Redis Cluster clients. Each shard is a cluster
-    /// of its own, with ports 10 above those of the previous one
+    /// Run this many shards. Each is a cluster of its own, with ports 10 above those of the previous
+    /// one. A new store divides its keys among them, for Redis Cluster clients. An existing one keeps
+    /// its databases whole: see `store shards`
     #[arg(long, value_name = "N", conflicts_with = "demo")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=MAX_SHARDS as i64))]
     pub(crate) shards: Option<u16>,

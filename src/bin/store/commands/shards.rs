@@ -1,5 +1,5 @@
 //! `store shards`: manages a sharded *deployment*, which is a set of clusters (its *shards*) that
-//! divide the hash slots among them.
+//! divide the databases and hash slots among them.
 //!
 //! A subcommand that moves slots describes the desired distribution as a [`Goal`]. To *reach* the
 //! goal is to plan the moves, start them and wait for them to finish. A [`Target`] is a cluster
@@ -9,16 +9,23 @@ use std::time::Duration;
 
 use base::input::Address;
 use client_tools::lbs;
+use cluster::shards::{describe_slots, is_database_0_whole};
 use host::data_dir::DataDir;
-use host::operator::shards::{self, Deployment, Goal, Target};
-use host::operator::{Cluster, ClusterArgs, query};
+use host::operator::shards::{self, Deployment, Goal, Scope, Target};
+use host::operator::{Cluster, ClusterArgs, query, settings};
 use host::output::{self, CommandResult, Failure, say};
+use model::settings::CLUSTER_CLIENTS;
 use model::shards::setup::Request;
 use model::shards::{ShardId, SlotRange, Slots, Transfer, slot_of};
 
 use crate::command_line::{
     AddShardsArgs, DryRunArgs, FormArgs, MoveSlotsArgs, RemoveShardsArgs, ShardsAction, ShardsArgs,
+    SpreadArgs,
 };
+
+/// What an operator can do with further shards while database 0 is whole.
+const WAYS_TO_USE_SHARDS: &str = "Move a whole database to another shard with `store shards move \
+    --database N --to S`, or divide database 0 among all shards with `store shards spread`";
 
 /// Runs `store shards`.
 pub(crate) fn run(ShardsArgs { action, cluster }: &ShardsArgs) -> CommandResult {
@@ -27,31 +34,39 @@ pub(crate) fn run(ShardsArgs { action, cluster }: &ShardsArgs) -> CommandResult 
             "`store shards form` does not use --lb. List one host of each shard instead, as in \
              `store shards form a:6379 b:6379`",
         )),
-        ShardsAction::Form(args) => form(&DataDir::at(cluster.data_dir.dir())?, args),
+        ShardsAction::Form(args) => form(cluster, args),
         ShardsAction::Add(args) => add(&Cluster::find(cluster)?, args),
         ShardsAction::Remove(args) => remove(cluster, args),
-        ShardsAction::Move(MoveSlotsArgs { slots, key, to, preview }) => {
+        ShardsAction::Move(MoveSlotsArgs { database, slots, key, to, preview }) => {
             let deployment = find_deployment(cluster)?;
             require_shard(&deployment, *to)?;
+            if let Some(db) = database {
+                let has_moved = deployment.move_database(*db, *to, preview.dry_run)?;
+                return if preview.dry_run {
+                    Ok(())
+                } else {
+                    print_deployment(&deployment, has_moved)
+                };
+            }
             let keys = key.iter().map(|key| SlotRange::single(slot_of(key.as_bytes())));
             let slots = &Slots::from_iter(keys) | &slots.clone().unwrap_or_default();
-            reach_or_preview(&deployment, &Goal::Gathered(Transfer { to: *to, slots }), preview)
+            divide(&deployment, &Goal::Gathered(Transfer { to: *to, slots }), preview)
         }
-        ShardsAction::Balance(preview) => {
-            reach_or_preview(&find_deployment(cluster)?, &Goal::Even, preview)
-        }
+        ShardsAction::Balance(preview) => divide(&find_deployment(cluster)?, &Goal::Even, preview),
+        ShardsAction::Spread(args) => spread(&find_deployment(cluster)?, args),
         ShardsAction::Cancel => {
             let deployment = find_deployment(cluster)?;
             match deployment.cancel()? {
                 true => say!("The moves are cancelled."),
                 false => say!("There were no moves to cancel."),
             }
-            reach_and_print(&deployment, None)
+            print_deployment(&deployment, false)
         }
     }
 }
 
-fn form(data_dir: &DataDir, args: &FormArgs) -> CommandResult {
+fn form(cluster: &ClusterArgs, args: &FormArgs) -> CommandResult {
+    let data_dir = &DataDir::at(cluster.data_dir.dir())?;
     let targets = match &args.hosts[..] {
         [] => local_targets(data_dir)?,
         hosts => named_targets(hosts, args.wait)?,
@@ -63,12 +78,30 @@ fn form(data_dir: &DataDir, args: &FormArgs) -> CommandResult {
         ..Request::default()
     };
     let status = shards::form(data_dir, &targets, request, args.wait)?;
-    // Unlike `Goal::Even`, this moves slots only if a shard has none, or if an earlier move is
-    // unfinished or has failed. Repeating `form` thus keeps a distribution that an operator chose.
-    let goal = args.balance.then_some(Goal::NoEmptyShard);
     let deployment = Deployment::of(&status, &targets[0].clients);
     deployment.await_returning_slots(args.wait)?;
-    reach_and_print(&deployment, goal.as_ref())
+    if let Some(is_on) = args.cluster_clients {
+        set_cluster_clients(&cluster.at(&targets[0].clients), is_on)?;
+    }
+    // Unlike `Goal::Even`, this moves slots only if a shard has none, or if an earlier move is
+    // unfinished or has failed. Repeating `form` thus keeps a distribution that an operator chose.
+    let goal = Goal::NoEmptyShard;
+    match (args.balance, args.auto_balance) {
+        (true, _) => divide(&deployment, &goal, &DryRunArgs { dry_run: false }),
+        (_, true) => use_new_shards(&deployment, &goal),
+        _ => print_deployment(&deployment, false),
+    }
+}
+
+fn set_cluster_clients(cluster: &ClusterArgs, is_on: bool) -> CommandResult {
+    let values = settings::Values::from([(CLUSTER_CLIENTS.to_owned(), Some(is_on.to_string()))]);
+    let changed = Scope::find(cluster, false)?.change(|shard| {
+        match shard.settings.get(CLUSTER_CLIENTS) == Some(is_on) {
+            true => Ok(()),
+            false => settings::change(&shard.cluster, values.clone()).map(drop),
+        }
+    });
+    changed.map(drop)
 }
 
 fn add(cluster: &Cluster, args: &AddShardsArgs) -> CommandResult {
@@ -88,15 +121,64 @@ fn add(cluster: &Cluster, args: &AddShardsArgs) -> CommandResult {
         !is_listed && (status.shards.is_empty() || deployment.shard_at(&target.clients).is_none())
     });
     if args.preview.dry_run {
-        return deployment.preview(&Goal::Even, added.len());
+        let spreads = status.is_vacant || deployment.serves_cluster_clients()?;
+        return deployment.preview(&Goal::Even, added.len(), spreads);
     }
     let targets = [deployment.targets(), added].concat();
-    let status = shards::form(cluster.data_dir(), &targets, Request::default(), args.wait)?;
-    reach_and_print(&Deployment::of(&status, &targets[0].clients), Some(&Goal::Even))
+    let request = Request { grows: true, ..Request::default() };
+    let status = shards::form(cluster.data_dir(), &targets, request, args.wait)?;
+    use_new_shards(&Deployment::of(&status, &targets[0].clients), &Goal::Even)
 }
 
-/// Moves all slots of the chosen shards to the others, and then removes those shards from the
-/// deployment. Their nodes keep running until the operator stops them.
+/// Moves hash slots to reach `goal`, and prints the shards. A whole database 0 stays where it is,
+/// unless its clients expect a Redis Cluster and there are several shards.
+pub(super) fn use_new_shards(deployment: &Deployment, goal: &Goal) -> CommandResult {
+    if deployment.is_whole()? {
+        if deployment.ids().count() == 1 || !deployment.serves_cluster_clients()? {
+            return print_deployment(deployment, false);
+        }
+        deployment.spread()?;
+    }
+    reach_and_print(deployment, goal)
+}
+
+/// Moves hash slots to reach `goal`, or with `--dry-run` only prints the moves. Fails if database 0
+/// is whole, unless its clients expect a Redis Cluster.
+fn divide(deployment: &Deployment, goal: &Goal, preview: &DryRunArgs) -> CommandResult {
+    let is_whole = deployment.is_whole()?;
+    if is_whole && !deployment.serves_cluster_clients()? {
+        return Err(Failure::refused(format!(
+            "no slots were moved, because database 0 is whole, and dividing it could break its \
+             clients. {WAYS_TO_USE_SHARDS}"
+        )));
+    }
+    if preview.dry_run {
+        return deployment.preview(goal, 0, true);
+    }
+    if is_whole {
+        deployment.spread()?;
+    }
+    reach_and_print(deployment, goal)
+}
+
+/// Spreads database 0 if its traffic allows that, and gives each shard a share of its slots.
+fn spread(deployment: &Deployment, args: &SpreadArgs) -> CommandResult {
+    if !deployment.is_whole()? {
+        say!("Database 0 is already spread.");
+    } else if !args.force {
+        deployment.audit(args.watch)?;
+    }
+    // Repeating the command completes its moves, but keeps a distribution that an operator chose.
+    let goal = Goal::NoEmptyShard;
+    if args.preview.dry_run {
+        return deployment.preview(&goal, 0, true);
+    }
+    deployment.spread()?;
+    reach_and_print(deployment, &goal)
+}
+
+/// Moves all slots and databases of the chosen shards to the others, and then removes those shards
+/// from the deployment. Their nodes keep running until the operator stops them.
 fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
     // A cluster that has not become a shard, as after an interrupted setup, counts as shard 1.
     if args.above.is_some_and(|it| it > 0) && is_unsharded(cluster)? {
@@ -131,7 +213,7 @@ fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
         )));
     }
     if args.preview.dry_run {
-        return deployment.preview(&Goal::Drained(leaving), 0);
+        return deployment.preview(&Goal::Drained(leaving), 0, false);
     }
     let has_moved = deployment.remove(cluster, &leaving, args.accept_loss, |id, is_running| {
         let advice = match local.iter().find(|(shard, _)| *shard == Some(id)) {
@@ -145,7 +227,7 @@ fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
         };
         match is_running {
             true => say!(
-                "Shard {id} is removed, but keeps redirecting clients. Once they have \
+                "Shard {id} is removed, but keeps forwarding or redirecting its clients. Once they have \
                  disconnected, {advice}."
             ),
             false => say!("Shard {id} is removed. If any of its nodes still run, {advice}."),
@@ -153,14 +235,6 @@ fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
         Ok(())
     })?;
     print_deployment(&deployment, has_moved)
-}
-
-/// Moves slots to reach `goal`, or with `--dry-run` only prints the moves.
-fn reach_or_preview(deployment: &Deployment, goal: &Goal, preview: &DryRunArgs) -> CommandResult {
-    match preview.dry_run {
-        true => deployment.preview(goal, 0),
-        false => reach_and_print(deployment, Some(goal)),
-    }
 }
 
 /// Returns whether the cluster is known not to be a shard. Without a leader, it is not known.
@@ -232,30 +306,32 @@ pub(super) fn local_targets(data_dir: &DataDir) -> CommandResult<Vec<Target>> {
     targets.collect()
 }
 
-/// Moves slots to reach `goal`, if there is one, and prints the shards.
-pub(super) fn reach_and_print(deployment: &Deployment, goal: Option<&Goal>) -> CommandResult {
-    let has_moved = goal.map_or(Ok(false), |goal| deployment.reach(goal))?;
-    print_deployment(deployment, has_moved)
+/// Moves slots to reach `goal`, and prints the shards.
+fn reach_and_print(deployment: &Deployment, goal: &Goal) -> CommandResult {
+    print_deployment(deployment, deployment.reach(goal)?)
 }
 
 /// Prints the shards and advice on what to do next. `has_moved` is whether this command has moved
 /// slots, which makes earlier backups outdated.
-fn print_deployment(deployment: &Deployment, has_moved: bool) -> CommandResult {
+pub(super) fn print_deployment(deployment: &Deployment, has_moved: bool) -> CommandResult {
     let shards = deployment.settled_status()?.shards;
+    let is_whole = is_database_0_whole(&shards);
     say!("{}", output::shards::render(&shards).trim_end());
     for shard in shards.iter().filter(|shard| !shard.moves.missing.is_empty()) {
         say!(
-            "Shard {} lacks the keys of the slots {}, because a shard was restored or replaced \
+            "Shard {} lacks the keys of {}, because a shard was restored or replaced \
              after they began to move. Restore a newer backup, or run `store shards form \
-             --accept-loss` to serve the slots without their keys.",
+             --accept-loss` to go on without those keys.",
             shard.id,
-            shard.moves.missing
+            describe_slots(&shard.moves.missing, is_whole)
         );
     }
     if has_moved {
         say!("Earlier backups do not reflect the move. Take new ones with `store backup DIR`.");
-    } else if shards.iter().any(|shard| shard.slots.is_empty()) {
-        say!("Some shards have no slots. To spread the slots evenly, run `store shards balance`.");
+    } else if is_whole && shards.iter().any(|shard| shard.databases.is_empty()) {
+        say!("Some shards have no data. {WAYS_TO_USE_SHARDS}.");
+    } else if !is_whole && shards.iter().any(|shard| shard.owned().is_empty()) {
+        say!("Some shards have no slots. To divide the slots evenly, run `store shards balance`.");
     }
     Ok(())
 }

@@ -177,7 +177,7 @@ fn verify_set(dir: &Path, files: &BTreeMap<ShardId, PathBuf>) -> Option<Report> 
 /// slot.
 fn coverage_finding(file: PathBuf, layouts: &[Layout]) -> Finding {
     let (health, what) = match coverage::check(layouts) {
-        Ok(()) => (Health::Well, "the backups cover all slots".to_owned()),
+        Ok(()) => (Health::Well, "the backups cover all slots and databases".to_owned()),
         Err(gap) => (Health::Missing, gap.to_string()),
     };
     Finding { file, health, offset: None, entries: None, what }

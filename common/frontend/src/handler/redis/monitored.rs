@@ -1,5 +1,5 @@
 //! Requests the [calls made by scripts](model::transaction::ScriptCalls) while the node has a
-//! monitor, and extracts them from the replies.
+//! monitor or runs an [audit](cluster::spread_audit), and extracts them from the replies.
 //!
 //! A *monitor* is a client that has sent `MONITOR`. Scripts run on a server, so the client's node
 //! can show their calls only if the server returns them with the reply.
@@ -14,7 +14,8 @@ use crate::commands::RedisDecoder;
 use crate::handler::core::Core;
 use crate::introspection::Registration;
 
-/// Wraps the origin of a batch with monitored scripts, and sends their calls to the monitors.
+/// Wraps the origin of a batch with monitored scripts, and sends their calls to the monitors and
+/// the audits.
 struct ScriptCallExtractor {
     origin: Arc<dyn BatchOrigin>,
     /// A weak reference, because a batch may outlive its connection.
@@ -27,7 +28,10 @@ impl BatchOrigin for ScriptCallExtractor {
             let calls = scan::take_script_calls(&finished.requests, &mut finished.out);
             finished.complete = calls.is_some();
             if let Some(node) = self.node.upgrade() {
-                calls.iter().flatten().for_each(|calls| node.publish_script_calls(calls));
+                for (transaction, calls) in calls.iter().flatten() {
+                    node.publish_script_calls(calls);
+                    node.audit_script_calls(transaction, calls);
+                }
             }
         }
         self.origin.finish(finished);
@@ -38,7 +42,7 @@ impl BatchOrigin for ScriptCallExtractor {
     }
 }
 
-/// The part of a handler that requests script calls for `MONITOR`.
+/// The part of a handler that requests script calls for `MONITOR` and for audits.
 #[derive(Default)]
 pub(super) struct Monitored {
     /// Whether the handler has ever requested script calls. Such a request may be retried after the
@@ -55,7 +59,7 @@ impl Monitored {
         core: &mut Core<RedisDecoder>,
         origin: Arc<dyn BatchOrigin>,
     ) -> Arc<dyn BatchOrigin> {
-        if self.has_asked || core.batcher.decoder.is_monitored() {
+        if self.has_asked || core.batcher.decoder.is_monitored() || core.is_audited() {
             self.request_script_calls(core, origin)
         } else {
             origin
@@ -68,13 +72,15 @@ impl Monitored {
         core: &mut Core<RedisDecoder>,
         origin: Arc<dyn BatchOrigin>,
     ) -> Arc<dyn BatchOrigin> {
+        core.audit_batch();
+        let is_wanted = core.batcher.decoder.is_monitored() || core.is_audited();
         let Some(node) = &core.batcher.registration else { return origin };
         let mut asks = false;
         for request in &mut core.batcher.requests {
             if let Request::Transaction(it) = request
                 && it.needs().interpreter
             {
-                it.is_monitored |= core.batcher.decoder.is_monitored();
+                it.is_monitored |= is_wanted;
                 asks |= it.is_monitored;
             }
         }

@@ -65,6 +65,11 @@ impl ScriptCalls {
         self.push(db, &packed);
     }
 
+    /// Returns whether a recorded argument is truncated, or is the note on omitted arguments.
+    pub(super) fn is_abridged(arg: &[u8]) -> bool {
+        arg.len() > MAX_ARGUMENT_BYTES || arg.ends_with(b" more arguments)")
+    }
+
     fn push(&mut self, db: u8, packed: &[u8]) {
         self.encoded.push(db);
         put_bytes(packed, &mut self.encoded);

@@ -126,6 +126,12 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
+    /// Fails unless all keys that the patterns could produce are in the same slot as `sorted`.
+    fn check_slots(&self, sorted: &[u8]) -> Result<(), Reply> {
+        self.by.iter().try_for_each(|pattern| pattern.check_slot("BY", sorted))?;
+        self.gets.iter().try_for_each(|pattern| pattern.check_slot("GET", sorted))
+    }
+
     fn parse(mut args: &'a [Bytes], may_store: bool, scope: &Scope) -> Result<Self, Reply> {
         let mut options = Options::default();
         while let [name, rest @ ..] = args {
@@ -276,6 +282,13 @@ fn parse_weight(text: &[u8]) -> Option<f64> {
     score.filter(|score| !score.is_subnormal())
 }
 
+/// Returns false if the `SORT` with these `args` has a pattern that a spread database refuses.
+pub(crate) fn stays_in_slot(args: &[Bytes]) -> bool {
+    let [_, key, options @ ..] = args else { return true };
+    let options = Options::parse(options, true, &Scope::default()).ok();
+    options.is_none_or(|options| options.check_slots(key).is_ok())
+}
+
 fn sort(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     run(draft, &args[1], Options::parse(&args[2..], true, draft.scope())?)
 }
@@ -286,8 +299,7 @@ fn sort_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 
 fn run(draft: &mut Draft<'_>, key: &Bytes, mut options: Options<'_>) -> CommandResult {
     if draft.is_spread() {
-        options.by.iter().try_for_each(|pattern| pattern.check_slot("BY", key))?;
-        options.gets.iter().try_for_each(|pattern| pattern.check_slot("GET", key))?;
+        options.check_slots(key)?;
     }
     let sortable = Sortable::of(draft.read(key))?;
     // Like Redis, sort a set anyway if the result is stored or returned to a script, so that the

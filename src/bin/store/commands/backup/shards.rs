@@ -75,11 +75,11 @@ pub(super) fn back_up(
         }
         if retakes == MAX_RETAKES {
             return Err(Failure::unreachable(format!(
-                "no backup was written, because slots keep moving and {gap}: repeat this command \
+                "no backup was written, because keys keep moving and {gap}: repeat this command \
                  once `store status` shows no move"
             )));
         }
-        complain!("store: slots have moved, so {gap}. Taking those backups again.");
+        complain!("store: keys have moved, so {gap}. Taking those backups again.");
         retakes += 1;
         std::thread::sleep(PAUSE_STEP * retakes);
         // The slots may have moved to a shard that was added in the meantime.
@@ -115,7 +115,7 @@ pub(super) fn back_up(
             Failure::usage(format!("cannot remove the outdated {}: {error}", file.display()))
         })?;
     }
-    complain!("The backups in {} cover all slots.", dir.display());
+    complain!("The backups in {} cover all slots and databases.", dir.display());
     Ok(())
 }
 

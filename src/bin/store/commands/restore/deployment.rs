@@ -56,7 +56,7 @@ pub(super) fn accept_gap(gap: &Gap, args: &RestoreArgs, advice: &str) -> Command
         }
         false => Err(Failure::refused(format!(
             "{gap}, so nothing was restored. {advice}, or add --accept-loss to restore all other \
-             slots"
+             keys"
         ))),
     }
 }
@@ -119,8 +119,8 @@ pub(super) fn print_next_steps(dir: &Path, is_complete: bool) {
     );
     if !is_complete {
         say!(
-            "Then run `store shards form --accept-loss` to serve the missing slots without their \
-             keys."
+            "Then run `store shards form --accept-loss` to serve the missing slots and databases \
+             without their keys."
         );
     }
 }

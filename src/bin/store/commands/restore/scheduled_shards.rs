@@ -108,7 +108,7 @@ fn close_gap(
     let Err(newest_gap) = coverage::check(&layouts(states)) else { return Ok(()) };
     if !args.allow_older || args.accept_loss {
         let advice = match newest_gap.behind.iter().all(|id| states.contains_key(id)) {
-            true => "Add --allow-older for a state from before these slots moved",
+            true => "Add --allow-older for a state from before they moved",
             false => "Restore the shards one at a time with --shard if their backups are elsewhere",
         };
         return accept_gap(&newest_gap, args, advice);
@@ -119,7 +119,7 @@ fn close_gap(
             return no_older();
         }
         for id in gap.ahead {
-            say!("Shard {id} needs a state from before the slots {} moved.", gap.slots);
+            say!("Shard {id} needs a state from before {} moved.", gap.slots.describe());
             let older = archives[&id].load_before_move(&states[&id])?;
             match older.filter(|state| layout_of(state).is_some_and(|it| it.own == id)) {
                 Some(state) => _ = states.insert(id, state),

@@ -80,11 +80,16 @@ pub(super) fn start_cluster(
     let Serving { lb, dashboard } = start_and_wait(&config, data_dir, began, LEADER_TIMEOUT)?;
 
     // Prove that the cluster accepts writes. If it does not, prefer the load balancer's own
-    // explanation of why it serves no clients.
-    query::block_on(demonstrate(lb, began))?.or_else(|error| {
-        // The test write uses memcached commands, which a shard always refuses, so on a shard its
-        // failure is not an error.
-        if query::patient_status(&[lb]).is_ok_and(|it| it.is_vacant || !it.shards.is_empty()) {
+    // explanation of why it serves no clients. A shard skips this, because the key may belong to
+    // another shard, which need not be running yet.
+    let is_shard = || {
+        query::patient_status(&[lb])
+            .is_ok_and(|it| it.is_vacant || it.is_shard || !it.shards.is_empty())
+    };
+    let written = if is_shard() { Ok(()) } else { query::block_on(demonstrate(lb, began))? };
+    written.or_else(|error| {
+        // A new cluster becomes vacant only once it has adopted its servers' options.
+        if is_shard() {
             return Ok(());
         }
         let closed = query::status(&[lb]).ok().and_then(|status| status.lb?.closed);

@@ -7,6 +7,7 @@ use base::input::{text_file, user_fields};
 use client_tools::lbs;
 use frontend::AccessFiles;
 use host::data_dir::DataDir;
+use host::operator::shards::serves_cluster_clients;
 use host::operator::{access, query};
 use host::output::{say, suggestions, table};
 
@@ -41,13 +42,17 @@ pub(super) fn print(data_dir: &DataDir, lb: SocketAddr) {
     }
 }
 
-/// Prints the commands to try on a sharded deployment, which serves only Redis Cluster clients.
+/// Prints the commands to try on a sharded deployment.
 pub(super) fn print_for_shard(data_dir: &DataDir, lb: SocketAddr) {
+    let status = query::patient_status(&[lb]);
     let (files, has_users) = protection(data_dir, lb);
     let redis = redis_cli(lb, &files, has_users || files.users.is_some());
     let runnable = suggestions::complete_command_line;
     print_steps(&[
-        (format!("{redis} -c"), "use it as a Redis Cluster"),
+        match status.is_ok_and(|status| serves_cluster_clients(&status)) {
+            true => (format!("{redis} -c"), "use it as a Redis Cluster"),
+            false => (redis, "use it as one Redis"),
+        },
         (runnable("store status"), "see what each shard does"),
         (runnable("store down"), "stop everything; the data stays"),
     ]);

@@ -19,7 +19,7 @@ use model::shards::setup::Request;
 
 use super::{next_steps, start_and_wait};
 use crate::command_line::UpArgs;
-use crate::commands::shards::{local_targets, reach_and_print};
+use crate::commands::shards::{local_targets, print_deployment, use_new_shards};
 
 /// The distance between the ports of consecutive shards.
 const PORT_STEP: u16 = 10;
@@ -67,7 +67,8 @@ pub(super) fn count(args: &UpArgs, data_dir: &DataDir) -> CommandResult<Option<u
 }
 
 /// Starts the nodes of `count` shards, and forms a deployment from them if necessary. With
-/// `--shards`, also evens out the slots if a shard has none or an earlier move is unfinished.
+/// `--shards`, also evens out the slots if a shard has none or an earlier move is unfinished,
+/// unless database 0 stays whole.
 pub(super) fn start(
     args: &UpArgs,
     config: &HostConfig,
@@ -76,6 +77,7 @@ pub(super) fn start(
     began: Instant,
 ) -> CommandResult {
     say!("Shard 1:");
+    let request = Request { grows: !data_dir.servers()?.is_empty(), ..Request::default() };
     let mut first_config = config.clone();
     require_shard_if_new(&mut first_config.options, data_dir)?;
     let first = start_and_wait(&first_config, data_dir, began, TIMEOUT)?;
@@ -102,9 +104,12 @@ pub(super) fn start(
     Failure::combine(failures)?;
 
     let targets = local_targets(data_dir)?;
-    let status = shards::form(data_dir, &targets, Request::default(), TIMEOUT)?;
-    let goal = args.shards.map(|_| Goal::NoEmptyShard);
-    reach_and_print(&Deployment::of(&status, &targets[0].clients), goal.as_ref())?;
+    let status = shards::form(data_dir, &targets, request, TIMEOUT)?;
+    let deployment = Deployment::of(&status, &targets[0].clients);
+    match args.shards {
+        Some(_) => use_new_shards(&deployment, &Goal::NoEmptyShard)?,
+        None => print_deployment(&deployment, false)?,
+    }
     say!("");
     if let Some(dashboard) = first.dashboard {
         say!("The dashboard is at http://{dashboard}\n");
