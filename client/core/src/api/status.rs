@@ -7,6 +7,7 @@ use std::time::Duration;
 use cluster::control::Report;
 use cluster::json::Json;
 use cluster::readiness;
+use cluster::spread_audit::{AUDIT, AuditReport, AuditRequest};
 use cluster::status::{CURRENT, ClusterEvent, Status};
 use protocol::memcached::NOT_PERMITTED;
 use tokio::time::Instant;
@@ -80,6 +81,21 @@ pub async fn events(
     access: &Access,
 ) -> Result<Vec<ClusterEvent>, String> {
     fetch_json_stat(address, "json events", "events", within, access).await
+}
+
+/// Sends a request about an [audit](cluster::spread_audit) to the load balancer at `address`.
+///
+/// # Errors
+/// Returns a human-readable message if no reply arrives in the time `within`, or if the peer is not
+/// a load balancer.
+#[doc(hidden)]
+pub async fn audit(
+    address: SocketAddr,
+    request: AuditRequest,
+    within: Duration,
+    access: &Access,
+) -> Result<Option<AuditReport>, String> {
+    fetch_json_stat(address, &request.to_string(), AUDIT, within, access).await
 }
 
 /// Returns the report of the server at `address` once it has applied every write that was

@@ -74,9 +74,10 @@ fn check_moves(status: &Status, shard: &ShardStatus) -> impl Iterator<Item = Fin
 fn check_state(shard: &ShardStatus) -> Option<Finding> {
     let ShardStatus { id, hosts, .. } = shard;
     let slots = shard.owned();
+    let owned = describe_slots(&slots, shard.has_whole_database_0());
     let consequence = match slots.is_empty() {
         true => "it owns no slots or databases".to_owned(),
-        false => format!("does not serve {}", describe_slots(&slots, shard.has_whole_database_0())),
+        false => format!("does not serve {owned}"),
     };
     let look = format!("`store status --lb {}` shows that shard", hosts[0]);
     // Clients notice that a shard is down only if it owns slots or databases.
@@ -93,7 +94,9 @@ fn check_state(shard: &ShardStatus) -> Option<Finding> {
         ShardState::NoLeader if shard.is_own => return None,
         ShardState::NoLeader => (down, "has no leader", look),
         ShardState::Unreachable => {
-            let cause = format!("this load balancer cannot reach any load balancer of shard {id}");
+            let cause = format!(
+                "this load balancer cannot reach any load balancer of shard {id}, which has {owned}"
+            );
             let advice = format!(
                 "{look}. Check that all shards have the same cluster key and can reach each \
                  other's UDP ports"

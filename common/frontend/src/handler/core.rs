@@ -91,6 +91,8 @@ pub(super) struct Core<D> {
     /// that the client was blocked in.
     pub(super) moved: Option<Box<(SavedConnection, BytesMut)>>,
     limiter: Limiter,
+    /// The number of the newest audit that has seen the watch or blocking command in progress.
+    audited: u64,
 }
 
 impl<D: Decoder> Core<D> {
@@ -105,6 +107,7 @@ impl<D: Decoder> Core<D> {
             behind_subscription: 0,
             moved: None,
             limiter: Limiter::default(),
+            audited: 0,
         };
         core.update_trust();
         core
@@ -261,6 +264,7 @@ impl<D: Decoder> Core<D> {
     /// Returns the refusal to send if the connection has no capacity to keep reading.
     #[cold]
     pub(super) fn offer_watch(&mut self) -> Result<Option<Step>, Replies> {
+        self.audit_waiting();
         let Some(waiting) = self.watch().filter(|it| watch::may_wait(it)) else {
             return Ok(Some(Step::Watch));
         };
@@ -274,8 +278,41 @@ impl<D: Decoder> Core<D> {
         Ok(Some(Step::Watch))
     }
 
+    /// Returns whether an [audit](cluster::spread_audit) is running at the port.
+    #[inline]
+    pub(super) fn is_audited(&self) -> bool {
+        self.connection.config.counters.spread_audits.newest() != 0
+    }
+
+    /// Shows the requests that are about to be sent to the running audits, unless the service has
+    /// left them over from an earlier batch.
+    #[inline]
+    pub(super) fn audit_batch(&self) {
+        if self.is_audited() && (self.exchange.is_in_flight || !self.exchange.is_rest) {
+            self.audit_requests(0);
+        }
+    }
+
+    /// Shows the watch or blocking command in progress to the audits that have not seen it.
+    #[inline]
+    pub(super) fn audit_waiting(&mut self) {
+        let newest = self.connection.config.counters.spread_audits.newest();
+        if newest > self.audited {
+            self.audit_requests(self.audited);
+            self.audited = newest;
+        }
+    }
+
+    #[cold]
+    fn audit_requests(&self, after: u64) {
+        if let Some(node) = &self.batcher.registration {
+            node.audit(after, self.batcher.requests.iter().filter_map(Request::transaction));
+        }
+    }
+
     /// Takes the requests of a watch or blocking command that has just been answered.
     pub(super) fn take_polled(&mut self, now: Duration) -> Vec<Request> {
+        self.audited = 0;
         self.exchange.began = now;
         self.exchange.replaced = self.connection.config.counters.replaced_bytes();
         self.connection.read_at = now;

@@ -163,6 +163,7 @@ impl MemcachedHandler {
         now: Duration,
         mut origin: Arc<dyn BatchOrigin>,
     ) -> Box<Batch> {
+        self.core.audit_batch();
         let Core { exchange, batcher, .. } = &mut self.core;
         if !exchange.is_rest {
             self.heads = batcher.decoder.take_framing().map(Arc::new);

@@ -25,6 +25,7 @@ use super::client_pause::ClientPause;
 use super::clients::Clients;
 use super::large_requests::LargeRequests;
 use super::monitors::Monitors;
+use super::spread_audits::SpreadAudits;
 use super::slow_log::SlowLog;
 use super::slow_requests::SlowRequests;
 use crate::access::{Access, ClientAddress};
@@ -114,6 +115,7 @@ macro_rules! counters {
             pub(crate) error_stats: ErrorStats,
             pub(super) connections: Clients,
             pub(super) monitors: Monitors,
+            pub(crate) spread_audits: SpreadAudits,
             pub(super) acl_log: AclLog,
             pub(crate) client_pause: ClientPause,
             pub(super) last_password: LastPassword,

@@ -7,6 +7,7 @@
 //! | `slow_log`, `slow_requests` | slow requests, for the log and for `SLOWLOG` and `LATENCY` |
 //! | `command_log`, `large_requests` | the entries of `SLOWLOG` and `COMMANDLOG` |
 //! | `monitors`, `client_pause` | `MONITOR` and `CLIENT PAUSE` |
+//! | `spread_audits` | the requests that would fail if database 0 were spread |
 //! | `other_hosts` | errors for commands that one of several hosts cannot carry out |
 //! | `acl`, `acl_log`, `parameters` | the node's part of `ACL` and `CONFIG` |
 //! | `statistics` | the table of statistics for `INFO`, `stats` and the metrics |
@@ -31,6 +32,7 @@ mod parameters;
 mod registration;
 mod slow_log;
 mod slow_requests;
+mod spread_audits;
 pub mod statistics;
 pub mod stats;
 mod topology;

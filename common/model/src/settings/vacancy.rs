@@ -17,7 +17,7 @@ use crate::shards::{Host, Layout, Member, Moves, SlotMap, Stage};
 pub const EXPECTED_AS_SHARD: &str = "expected-as-shard";
 
 /// The layout that the commands of a vacant cluster obey. It holds no slot, and is never stored.
-pub(super) static VACANT_LAYOUT: LazyLock<Layout> = LazyLock::new(|| {
+pub(crate) static VACANT_LAYOUT: LazyLock<Layout> = LazyLock::new(|| {
     let nowhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let member = Member {
         id: 1,

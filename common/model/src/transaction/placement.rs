@@ -164,16 +164,7 @@ impl Transaction {
         if layout.stage != Stage::Active {
             self.check_stage(layout.stage, client, draft)?;
         }
-        self.try_places(|spec, place| {
-            let is_split = is_lone && client == ClientKind::Plain;
-            let policy = match spec {
-                _ if client == ClientKind::Tool => SlotPolicy::AnyOwned,
-                Some(spec) if is_split && spec.is_splittable() => SlotPolicy::AnyOwned,
-                Some(spec) => spec.slot_policy(),
-                None => SlotPolicy::Declared,
-            };
-            draft.claim(place, policy)
-        })?;
+        self.try_places(|spec, place| draft.claim(place, SlotPolicy::of(spec, client, is_lone)))?;
         draft.require_owned_slot()
     }
 

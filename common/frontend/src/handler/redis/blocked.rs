@@ -93,6 +93,7 @@ impl Blocked {
         now: Duration,
         is_first: bool,
     ) -> WaiterOutcome {
+        core.audit_waiting();
         let stops = core.connection.is_stopping();
         // If the connection cannot move to the next process during a drain, end the command as if
         // it had timed out. Closing the connection might make the client resend the whole pipeline,

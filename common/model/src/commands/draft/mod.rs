@@ -54,6 +54,7 @@ mod sha_hints;
 mod slots;
 mod small_map;
 mod source;
+mod spreading;
 mod strings;
 
 pub use budget::{BYTES_PER_ITEM, Budget};
@@ -80,6 +81,7 @@ pub use routing::{ClientKind, OTHER_SHARD, VACANT, check_keys, check_slots};
 pub use scope::Scope;
 pub use script_calls::ScriptCalls;
 pub use sha_hints::ShaHints;
+pub use spreading::Conflict;
 pub use source::{
     Backlog, Baseline, DumpStatus, Features, HistorySummary, HotKey, HotKeys, MaintenanceStats,
     QueueMeasurement, SaveKind, Saves, ServerInfo, Size, Source, StoredItem,

@@ -9,7 +9,7 @@
 //! items only after it has been restored or replaced.
 
 use super::reply::Reply;
-use crate::commands::{Place, slot_of_cursor};
+use crate::commands::{Place, Spec, slot_of_cursor};
 use crate::item::Db;
 use crate::settings::ClusterSettings;
 use crate::shards::{Layout, SLOTS, Slots, Stage, first_slot_of, slot_in, slot_of};
@@ -71,6 +71,21 @@ pub(crate) enum SlotPolicy {
     AnyOwned,
 }
 
+impl SlotPolicy {
+    /// Returns the policy for a command of `client`, or for a condition if there is no `spec`.
+    /// `is_lone` is whether the command is its transaction's only one.
+    #[inline]
+    pub(crate) fn of(spec: Option<&Spec>, client: ClientKind, is_lone: bool) -> SlotPolicy {
+        let is_split = is_lone && client == ClientKind::Plain;
+        match spec {
+            _ if client == ClientKind::Tool => SlotPolicy::AnyOwned,
+            Some(spec) if is_split && spec.is_splittable() => SlotPolicy::AnyOwned,
+            Some(spec) => spec.slot_policy(),
+            None => SlotPolicy::Declared,
+        }
+    }
+}
+
 /// How the sender of a transaction sees the shards.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientKind {
@@ -107,7 +122,11 @@ impl<'a> Routing<'a> {
         Some(Routing::new(layout, settings.serves_cluster_clients(), ClientKind::Plain))
     }
 
-    fn new(layout: &'a Layout, serves_cluster_clients: bool, client: ClientKind) -> Self {
+    pub(super) fn new(
+        layout: &'a Layout,
+        serves_cluster_clients: bool,
+        client: ClientKind,
+    ) -> Self {
         Routing { layout, serves_cluster_clients, client, is_lone: false, slot: None, error: None }
     }
 

@@ -41,7 +41,7 @@ impl Conflict {
                 let args = Vec::from_iter(poll.args.iter().map(|arg| &arg[..]));
                 return Conflict::of(&transaction.with_command(&args).ok()?, &[]);
             }
-            Some(Ok(Poll::Events(poll))) if poll.db == 0 => {
+            Some(Ok(Poll::Events(poll))) if poll.db == 0 && needs_watch(&poll.prefixes) => {
                 let keys = poll.prefixes.into_iter().take(MAX_LISTED).collect();
                 return Some(Conflict { commands: vec!["changes.poll"], keys });
             }
@@ -110,6 +110,16 @@ fn passes(transaction: &Transaction, calls: &[u8]) -> bool {
             let claim = |it| routing.claim_in_script(on_several_shards(it), SlotPolicy::Declared);
             spec.try_places(db, args.clone(), claim).is_ok() && (db != 0 || sorts_within_slot(args))
         })
+}
+
+/// Returns whether a client that polls for these `prefixes` depends on its watch. One that waits for
+/// a lock watches the lock and its queue, and otherwise checks them at intervals.
+fn needs_watch(prefixes: &[Bytes]) -> bool {
+    match prefixes {
+        [] => false,
+        [lock, queue] => queue.strip_suffix(b".queue") != Some(&lock[..]),
+        _ => true,
+    }
 }
 
 /// Makes up for the single shard of [`SPREAD`], which unlike a real one holds all keys.
