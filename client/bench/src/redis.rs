@@ -49,7 +49,8 @@ pub(super) fn templates(
 ) -> [Template; 3] {
     let key = &vec![KEY_BYTE; key_bytes][..];
     let value = value.as_bytes();
-    let second = &[key, b":2"].concat()[..];
+    // The hash tag gives both keys the same slot, which a spread database requires.
+    let second = &[b"{", key, b"}:2"].concat()[..];
     let (mut get, mut delete): (Vec<&[u8]>, Vec<&[u8]>) = (vec![b"GET", key], vec![b"DEL", key]);
     let mut write: Vec<Vec<&[u8]>> = match plan.workload {
         RedisWorkload::String => vec![vec![b"SET", key, value]],
@@ -193,17 +194,17 @@ mod tests {
     #[test]
     fn template_is_split_at_each_key() {
         let [_, write, delete] = templates(&multi(), 1, "", None).map(|form| form.join(&b'k'));
-        let words = "*1 $5 MULTI *3 $3 SET $1 k $0  *3 $3 SET $3 k:2 $0  *1 $4 EXEC \
+        let words = "*1 $5 MULTI *3 $3 SET $1 k $0  *3 $3 SET $5 {k}:2 $0  *1 $4 EXEC \
             *4 $7 WAITAOF $1 1 $1 1 $1 0 ";
         assert_eq!(write, words.replace(' ', "\r\n").as_bytes());
-        assert_eq!(delete, b"*3\r\n$3\r\nDEL\r\n$1\r\nk\r\n$3\r\nk:2\r\n");
+        assert_eq!(delete, b"*3\r\n$3\r\nDEL\r\n$1\r\nk\r\n$5\r\n{k}:2\r\n");
     }
 
     #[test]
     fn each_set_has_the_ttl() {
         let write = templates(&multi(), 1, "v", Some(60))[Kind::Set as usize].join(&b'k');
         let words = "*1 $5 MULTI *5 $3 SET $1 k $1 v $2 EX $2 60 \
-            *5 $3 SET $3 k:2 $1 v $2 EX $2 60 *1 $4 EXEC ";
+            *5 $3 SET $5 {k}:2 $1 v $2 EX $2 60 *1 $4 EXEC ";
         assert_eq!(write, [words.replace(' ', "\r\n").as_bytes(), WAITAOF].concat());
     }
 

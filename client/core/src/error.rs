@@ -124,10 +124,10 @@ impl Error {
         }
     }
 
-    /// Returns whether the request was refused because the cluster is a shard, which serves no
-    /// memcached commands.
+    /// Returns whether the request was refused by a shard that serves no memcached commands, because
+    /// its deployment is not completely upgraded from release 1.1.0.
     #[doc(hidden)]
-    pub fn is_from_shard(&self) -> bool {
+    pub fn is_from_old_shard(&self) -> bool {
         matches!(self, Error::ServerError(text) if parse_refusal(text.as_bytes()) == Some(Refusal::Sharded))
     }
 }

@@ -46,11 +46,19 @@ pub enum Outcome {
 /// The methods named after memcached commands see the same data as memcached clients, namely the
 /// strings in database 0. They treat a key that holds a collection as missing.
 /// [`command`](Self::command) and [`transact`](Self::transact) can access all types and databases.
+///
+/// # Shards
+///
+/// On a sharded deployment, the client uses the load balancers of one shard, which forward each
+/// request to the shard that owns its keys. It changes over to them by itself when a cluster becomes
+/// a shard. A whole database works as it does without shards. If database 0 is *spread*, the keys of
+/// a transaction there must share a hash slot, watches are refused, and a request for several keys,
+/// such as [`get`](Self::get), is atomic only for each key.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     pool: Arc<Pool>,
-    /// See [`Cluster::for_bulk_transfer`].
-    pub(super) spans_slots: bool,
+    /// See [`Cluster::pinned`].
+    is_pinned: bool,
 }
 
 impl Cluster {
@@ -61,7 +69,7 @@ impl Cluster {
     pub fn new(lbs: Vec<SocketAddr>, options: Options) -> Self {
         Cluster {
             pool: Arc::new(Pool::new(KnownServers::from_lbs(lbs), options)),
-            spans_slots: false,
+            is_pinned: false,
         }
     }
 
@@ -104,7 +112,7 @@ impl Cluster {
     pub fn with_servers(servers: Vec<SocketAddr>, options: Options) -> Self {
         Cluster {
             pool: Arc::new(Pool::new(KnownServers::from_servers(servers), options)),
-            spans_slots: false,
+            is_pinned: false,
         }
     }
 
@@ -128,15 +136,22 @@ impl Cluster {
         if let Some(path) = &self.options().access.unix_socket {
             options.access = options.access.at_unix_socket(path.clone());
         }
-        Cluster { pool: Arc::new(self.pool.another(options)), spans_slots: self.spans_slots }
+        Cluster { pool: Arc::new(self.pool.another(options)), is_pinned: self.is_pinned }
     }
 
-    /// Returns a client whose transactions may combine keys of different slots, as long as one
-    /// shard owns all of them. This is for copying data, where the keys are unrelated.
+    /// Returns a client whose transactions are *pinned* to the shard that it is connected to, which
+    /// must be one. They may combine any keys of that shard, fail with `MOVED` for other keys, and
+    /// cover only that shard if they have no keys. Other requests are still forwarded.
     #[doc(hidden)]
     #[must_use]
-    pub fn for_bulk_transfer(&self) -> Self {
-        Cluster { spans_slots: true, ..self.clone() }
+    pub fn pinned(&self) -> Self {
+        Cluster { is_pinned: true, ..self.clone() }
+    }
+
+    /// Returns whether this client is [pinned](Self::pinned).
+    #[doc(hidden)]
+    pub fn is_pinned(&self) -> bool {
+        self.is_pinned
     }
 
     /// Returns the options that this client was created with.
@@ -187,7 +202,7 @@ impl Cluster {
     }
 
     /// Returns the items stored under `keys`, omitting missing keys. All keys are read from a
-    /// single snapshot.
+    /// single snapshot, unless they are on several [shards](Self#shards).
     pub async fn get(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Value>, Error> {
         self.read_keys("get", keys).await
     }
@@ -415,6 +430,9 @@ mod tests {
 
     use super::*;
 
+    const OTHER_SHARD: &str = "SERVER_ERROR this shard does not serve the key, connect to a load \
+                               balancer, not executed\r\n";
+
     fn quick() -> Options {
         Options {
             deadline: Duration::from_millis(400),
@@ -562,6 +580,42 @@ mod tests {
         cluster.set("a", "2").await.unwrap();
         assert_eq!(cluster.connected_to(), Some(new.address));
         assert_eq!(new.log(), ["set a 0 0 1"]);
+    }
+
+    #[tokio::test]
+    async fn write_continues_at_load_balancer_after_its_key_has_left_the_server() {
+        clock::start();
+        let named = servers(&[]);
+        let forwarder = Fake::with_sessions(|line, _| match line.starts_with("session ") {
+            true => reply("OK\r\n"),
+            false => reply("1\r\n"),
+        });
+        let (list, address) = (named.clone(), forwarder.address);
+        let server = Fake::with_sessions(move |line, _| match line.starts_with("session ") {
+            true => reply("OK\r\n"),
+            false => {
+                *list.lock().unwrap() = vec![address];
+                reply(OTHER_SHARD)
+            }
+        });
+        named.lock().unwrap().push(server.address);
+        let lb = Fake::lb(&named);
+        let cluster = Cluster::new(vec![lb.address], patient());
+        assert_eq!(cluster.incr("n", 1).await, Ok(Some(1)));
+
+        // The old shard may have recorded the refusal, so the write must get new ids.
+        let [refused, executed] = [&server, &forwarder].map(|it| it.log().pop().unwrap());
+        assert!(executed.starts_with("incr n 1 @") && executed != refused, "{executed}");
+    }
+
+    #[tokio::test]
+    async fn fixed_server_reports_key_of_another_shard_at_once() {
+        clock::start();
+        let server = scripted(&[], OTHER_SHARD);
+        let cluster = Cluster::with_servers(vec![server.address], patient());
+        let error = cluster.set("a", "1").await.unwrap_err();
+        assert!(error.is_refusal() && error.to_string().contains("load balancer"), "{error}");
+        assert_eq!(server.log().len(), 1);
     }
 
     #[tokio::test]

@@ -111,7 +111,7 @@ impl Cluster {
     }
 
     /// Atomically deletes all keys in database 0 that begin with `prefix`, whatever their type.
-    /// Locks are not deleted.
+    /// Locks are not deleted. In a spread database, the deletion is atomic on each shard.
     ///
     /// # Errors
     /// Fails for the same reasons as `delete`. A memcached server does not have this command and

@@ -2,7 +2,7 @@
 //!
 //! The first known server is the leader, unless the load balancer has a different policy. Every
 //! server accepts every command, so the router stays with one server until it fails and then moves
-//! to the next.
+//! to the next. On a shard, the "servers" that a lookup finds are its load balancers.
 //!
 //! The table in `common/cluster/src/forward/attempt.rs` defines when a retry is safe. Once the
 //! server has opened a session, each write carries ids that let the cluster recognize a retry. A
@@ -208,6 +208,9 @@ impl Router {
         attempts: &mut Attempts,
     ) {
         let (ended, cause) = match answer {
+            Ok(Answer::ServerError(text)) if parse_refusal(&text) == Some(Refusal::OtherShard) => {
+                return self.handle_other_shard(call, &text, attempts);
+            }
             // Some refusals allow a retry. Any other server error is the request's final result.
             Ok(Answer::ServerError(text)) => {
                 match parse_refusal(&text).and_then(AttemptOutcome::from_refusal) {
@@ -233,6 +236,18 @@ impl Router {
             NextStep::Fail(_) => call.settle(Err(Error::OutcomeUnknown { cause })),
             NextStep::Retry | NextStep::Park => attempts.set_cause(cause),
         }
+    }
+
+    /// Handles the refusal of a server whose cluster has become a shard, and has given the keys away.
+    /// The next lookup finds the load balancers, which forward the request.
+    fn handle_other_shard(&mut self, call: &mut Call, text: &[u8], attempts: &mut Attempts) {
+        if self.discovery.known().is_fixed() && !call.may_have_executed() {
+            return call.settle(Err(Error::ServerError(String::from_utf8_lossy(text).into())));
+        }
+        let cause = attempts.record_server_error(text);
+        self.abandon_server(attempts, &cause);
+        self.session.discard_ids(call);
+        attempts.set_cause(cause);
     }
 
     /// Handles a refusal. The connection is kept if the server is merely busy or does not know the

@@ -79,6 +79,15 @@ impl WriteSession {
         ids.is_some()
     }
 
+    /// Ends the session of a write that a shard has refused, unless an earlier attempt may have
+    /// executed it. The shard may have recorded the refusal as the reply for the write's ids, and the
+    /// other shards do not know the session.
+    pub(crate) fn discard_ids(&mut self, call: &mut Call) {
+        if call.attempt.has_ids() && !call.may_have_executed() {
+            self.ended(call, AttemptOutcome::SessionUnknown);
+        }
+    }
+
     /// Decides what to do with a request after an attempt.
     pub(crate) fn ended(&mut self, call: &mut Call, ended: AttemptOutcome) -> NextStep {
         self.session.on_attempt_failed(&mut call.attempt, ended, call.is_write)

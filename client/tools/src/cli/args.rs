@@ -94,8 +94,8 @@ pub(crate) struct Target {
     /// and load]
     #[arg(long, global = true, value_parser = input::positive_duration, value_name = "TIME")]
     timeout: Option<Duration>,
-    /// Use only this shard of a sharded deployment, e.g. for `stats` or a Redis command without
-    /// keys
+    /// Use only this shard of a sharded deployment, e.g. for `stats`, `list` or a Redis command
+    /// without keys
     #[arg(long, global = true, value_name = "N")]
     pub(super) shard: Option<ShardId>,
     /// The load balancers of the shard that `--shard` names, once they are known.
@@ -159,6 +159,9 @@ impl Target {
 
     fn cluster_with(&self, options: Options) -> Result<Cluster, Stop> {
         Ok(match self.addresses().map_err(Stop::Usage)? {
+            Addresses::Lbs(lbs) if self.shard_hosts.is_some() => {
+                Cluster::new(lbs, options).pinned()
+            }
             Addresses::Lbs(lbs) => Cluster::new(lbs, options),
             Addresses::Servers(servers) => Cluster::with_servers(servers, options),
         })

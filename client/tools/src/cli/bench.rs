@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use client_bench::{Ends, Plan, RedisPlan, RedisWorkload, Shape, Targets};
 use client_core::api::status;
+use client_core::api::transaction::Reply;
 use client_core::routing::hedge;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -16,6 +17,7 @@ use super::args::{Addresses, Target};
 use super::closed_pipe;
 use super::console::Console;
 use super::exit::{SUCCESS, Stop, UNREACHABLE, refusal, signal_exit_code};
+use super::shards::require_forwarding;
 
 /// How long to wait for a load balancer to report whether it belongs to a shard.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -55,19 +57,28 @@ pub(super) fn run(
     })
 }
 
-/// Fails if a load balancer reports that it belongs to a shard, which would refuse or redirect the
-/// benchmark's requests. A peer that reports no status is left to the benchmark itself.
-pub(super) async fn refuse_shards(target: &Target) -> Result<(), Stop> {
+/// Fails on shards that would refuse or redirect the benchmark's requests instead of forwarding them.
+/// `may_be_redirected` is whether it uses the Redis protocol in database 0. A peer that reports no
+/// status is left to the benchmark itself.
+pub(super) async fn check_shards(target: &Target, may_be_redirected: bool) -> Result<(), Stop> {
     let access = target.options()?.access;
     let Addresses::Lbs(lbs) = target.addresses().map_err(Stop::Usage)? else { return Ok(()) };
     let ask = async |lb| status::ask(lb, STATUS_TIMEOUT, &access).await?.load_balancer();
-    match hedge::first_good(&lbs, ask).await {
-        Ok((_, status)) if !status.shards.is_empty() => Err(refusal(
-            "this cluster is a shard, and `client bench` does not route keys to shards: use \
-             `redis-benchmark --cluster`",
-        )),
-        _ => Ok(()),
+    if !hedge::first_good(&lbs, ask).await.is_ok_and(|(_, status)| !status.shards.is_empty()) {
+        return Ok(());
     }
+    let cluster = target.cluster()?;
+    require_forwarding(&cluster, b"").await?;
+    if may_be_redirected
+        && let Ok(Reply::Bytes(info)) = cluster.command(["info", "cluster"]).await
+        && String::from_utf8_lossy(&info).contains("cluster_enabled:1")
+    {
+        return Err(refusal(
+            "these shards redirect Redis clients in database 0, because cluster-clients is on: \
+             leave out --redis, add --db 1, or use `redis-benchmark --cluster`",
+        ));
+    }
+    Ok(())
 }
 
 // A benchmark ends early on Ctrl-C, SIGTERM, a closed terminal or a closed output pipe. It still

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use base::input::expiry::Expiry;
-use client_core::api::cluster::{Cluster, Outcome};
+use client_core::api::cluster::Outcome;
 use client_core::connection::protocol::check_key;
 use client_core::error::Error;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use super::collection::Printer;
 use super::console::Console;
 use super::database::{Database, Hit, missing_keys, not_a_string_error};
-use super::exit::{REFUSED, SUCCESS, Stop};
+use super::exit::{REFUSED, SUCCESS, Stop, refusal};
 use super::request::{Request, StatsArgs, StoreArgs, Style, ValueArgs, bytes};
 use super::text::{ItemLine, display_bytes, is_plain_text};
 use crate::transfer::lines;
@@ -58,32 +58,23 @@ impl Executor<'_, '_> {
         settings.iter().find(|(name, _)| name == "item_size_max")?.1.parse().ok()
     }
 
-    /// Checks the store by reading a key. A user restricted to a prefix may not read the default
-    /// key, so this falls back to `DBSIZE`, which such a user may run.
-    /// A shard refuses the read, so each shard is checked with `DBSIZE` too. Returns the servers that
-    /// replied, with their round-trip times.
-    async fn ping(&self, key: Option<&OsString>) -> Result<Vec<(SocketAddr, Duration)>, Stop> {
-        let count_keys = async |cluster: &Cluster, refusal: Error| {
-            // The first request may have to connect, so measure the second one.
-            cluster.command(["DBSIZE"]).await?;
-            let began = Instant::now();
-            cluster.command(["DBSIZE"]).await?;
-            Ok::<_, Stop>((cluster.connected_to().ok_or(refusal)?, began.elapsed()))
-        };
+    /// Checks the store by reading a key, and returns the server that replied and the round-trip
+    /// time. A user restricted to a prefix may not read the default key, so this falls back to
+    /// `DBSIZE`, which such a user may run. That command also checks the shard that `--shard` names.
+    async fn ping(&self, key: Option<&OsString>) -> Result<(SocketAddr, Duration), Stop> {
         let cluster = &self.database.cluster;
-        match cluster.ping(key.map_or_else(|| b"ping".to_vec(), bytes)).await {
-            Err(refusal @ Error::ClientError(_)) if key.is_none() => {
-                Ok(vec![count_keys(cluster, refusal).await?])
+        if !cluster.is_pinned() {
+            match cluster.ping(key.map_or_else(|| b"ping".to_vec(), bytes)).await {
+                Err(Error::ClientError(_)) if key.is_none() => {}
+                answer => return Ok(answer?),
             }
-            Err(refusal) if refusal.is_from_shard() => {
-                let mut replies = Vec::new();
-                for shard in self.database.shards(b"").await?.iter() {
-                    replies.push(count_keys(&shard.cluster, refusal.clone()).await?);
-                }
-                Ok(replies)
-            }
-            answer => Ok(vec![answer?]),
         }
+        // The first request may have to connect, so measure the second one.
+        cluster.command(["DBSIZE"]).await?;
+        let began = Instant::now();
+        cluster.command(["DBSIZE"]).await?;
+        let server = cluster.connected_to().ok_or_else(|| refusal("the connection was closed"))?;
+        Ok((server, began.elapsed()))
     }
 
     async fn execute(&mut self, request: &Request) -> Result<u8, Stop> {
@@ -146,13 +137,11 @@ impl Executor<'_, '_> {
                 self.print(&version, || [("version", version.as_str().into())])
             }
             Request::Ping { key } => {
-                for (server, took) in self.ping(key.as_ref()).await? {
-                    let server = client_core::connection::unix_socket::shown(server);
-                    let text = format!("{server} answers in {:.2} ms", took.as_secs_f64() * 1000.0);
-                    let took_us = took.as_micros() as u64;
-                    self.print(text, || [("server", server.into()), ("us", took_us.into())])?;
-                }
-                Ok(SUCCESS)
+                let (server, took) = self.ping(key.as_ref()).await?;
+                let server = client_core::connection::unix_socket::shown(server);
+                let text = format!("{server} answers in {:.2} ms", took.as_secs_f64() * 1000.0);
+                let took_us = took.as_micros() as u64;
+                self.print(text, || [("server", server.into()), ("us", took_us.into())])
             }
         }
     }

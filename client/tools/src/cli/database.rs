@@ -7,13 +7,9 @@
 //!
 //! A key is called *plain* if memcached commands are tried for it first (see
 //! [`Database::is_plain`]).
-//!
-//! A shard refuses memcached commands, so there all items are accessed through transactions, which
-//! follow the shards' redirections.
 
-use std::cell::{Cell, RefCell};
-use std::collections::{HashMap, HashSet};
-use std::net::SocketAddr;
+use std::cell::Cell;
+use std::collections::HashSet;
 use std::time::{Duration, SystemTime};
 
 use base::input::expiry::MAX_RELATIVE_EXPTIME_S;
@@ -32,7 +28,7 @@ use protocol::memcached::parse_refusal;
 use tokio::time::{Instant, sleep};
 
 use super::exit::{Stop, refusal};
-use super::shards::{self, Shards};
+use super::shards::{NOT_UPGRADED, require_forwarding};
 use super::text::display_bytes;
 
 /// The time after which a store without transactions is probed again, in case it has been upgraded.
@@ -41,10 +37,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// If a `get` is still pending after this time, the client checks whether one of the strings is too
 /// large for a memcached reply. Most reads finish sooner and so take only one request.
 const LONG_STRING_CHECK_DELAY: Duration = Duration::from_millis(300);
-
-/// The maximum number of redirections that one transaction follows. It takes more than one only
-/// while slots move.
-const MAX_REDIRECTIONS: usize = 16;
 
 /// A key with its item.
 pub(super) type Hit = (Vec<u8>, Found);
@@ -56,32 +48,28 @@ pub(super) struct Database {
     pub(super) selected: Option<u8>,
     /// Whether the store supports transactions, and when that was determined.
     has_transactions: Cell<Option<(bool, Instant)>>,
-    /// Whether `--shard` has chosen the only shard to use.
-    is_single: bool,
-    /// The clients for the other shards, by the addresses in the redirections to them.
-    redirected: RefCell<HashMap<SocketAddr, Cluster>>,
 }
 
 impl Database {
-    pub(super) fn new(cluster: Cluster, selected: Option<u8>, is_single: bool) -> Self {
-        let redirected = RefCell::default();
-        Database { cluster, selected, has_transactions: Cell::new(None), is_single, redirected }
+    pub(super) fn new(cluster: Cluster, selected: Option<u8>) -> Self {
+        Database { cluster, selected, has_transactions: Cell::new(None) }
     }
 
-    /// Returns the clusters that hold the keys that begin with `prefix`.
-    pub(super) async fn shards(&self, prefix: &[u8]) -> Result<Shards, Stop> {
-        match self.has_transactions().await? {
-            true => Shards::find(&self.cluster, self.is_single, prefix).await,
-            false => Ok(Shards::unsharded(&self.cluster)),
+    /// Checks that requests for all keys that begin with `prefix` reach all shards, unless `--shard`
+    /// has chosen one.
+    pub(super) async fn check_coverage(&self, prefix: &[u8]) -> Result<(), Stop> {
+        if self.cluster.is_pinned() || !self.has_transactions().await? {
+            return Ok(());
         }
+        require_forwarding(&self.cluster, prefix).await
     }
 
     pub(super) fn number(&self) -> u8 {
         self.selected.unwrap_or(0)
     }
 
-    /// Reads the items that exist. They come from a single snapshot, unless the cluster is a shard
-    /// and they are in several slots.
+    /// Reads the items that exist. They come from a single snapshot, unless they are in several
+    /// slots of a spread database.
     pub(super) async fn get(&self, keys: &[Vec<u8>], with_tokens: bool) -> Result<Vec<Hit>, Stop> {
         if self.is_plain(keys).await? {
             // Use the memcached result unless a string is too large for it or a key that it reports
@@ -102,26 +90,20 @@ impl Database {
                 return Ok(hits);
             }
         }
-        self.read_each(keys, |keys| self.begin().then(keys.iter().map(Op::get))).await
+        Ok(hits_from_outputs(keys, self.run_for_each(keys, |key| [Op::get(key)]).await?))
     }
 
-    /// Runs the transaction that `build` returns for `keys`, which must begin with a `get` of each
-    /// key. If a shard refuses it because the keys are in several slots, runs one for each key.
-    async fn read_each<K: AsRef<[u8]>>(
+    /// Runs the operations that `build` returns for each key, and returns the result of each key's
+    /// first one. All run in one transaction, unless the keys are in several slots of a spread
+    /// database.
+    async fn run_for_each<K: AsRef<[u8]>, const N: usize>(
         &self,
         keys: &[K],
-        build: impl Fn(&[K]) -> Transaction,
-    ) -> Result<Vec<Hit>, Stop> {
-        match self.transact(&build(keys)).await {
-            Err(TransactionError::Failed(why)) if why.starts_with("CROSSSLOT") => {
-                let mut hits = Vec::new();
-                for key in keys.chunks(1) {
-                    hits.extend(hits_from_outputs(key, self.run(build(key)).await?.results));
-                }
-                Ok(hits)
-            }
-            done => Ok(hits_from_outputs(keys, done?.results)),
-        }
+        build: impl Fn(&[u8]) -> [Op; N],
+    ) -> Result<Vec<Output>, Stop> {
+        let add = |all: Transaction, key: &K| all.then(build(key.as_ref()));
+        let results = self.cluster.transact_parts(self.number(), keys, add).await;
+        Ok(results.map_err(|error| self.explain(error))?.into_iter().step_by(N).collect())
     }
 
     /// Reads the items that exist and sets their expiry time.
@@ -139,11 +121,8 @@ impl Database {
 
         // Handle the remaining keys in a transaction, then restore the order of `keys`.
         let others = missing_keys(keys, &hits);
-        let read = self.read_each(&others, |keys| {
-            let touches = keys.iter().map(|key| Op::touch(key, expiry(exptime)));
-            self.begin().then(keys.iter().map(Op::get)).then(touches)
-        });
-        hits.extend(read.await?);
+        let read = |key: &[u8]| [Op::get(key), Op::touch(key, expiry(exptime))];
+        hits.extend(hits_from_outputs(&others, self.run_for_each(&others, read).await?));
         hits.sort_by_cached_key(|(key, _)| keys.iter().position(|asked| asked == key));
         Ok(hits)
     }
@@ -153,18 +132,16 @@ impl Database {
     /// connection, which looks the same as an outage.
     async fn has_long_string(&self, keys: &[Vec<u8>]) -> bool {
         sleep(LONG_STRING_CHECK_DELAY).await;
-        let lengths = keys.iter().map(|key| Op::command([b"item.get", &key[..], b"0"]));
+        let length = |key: &[u8]| [Op::command([b"item.get", key, b"0"])];
         let is_long = |output: &Output| {
             let Output::Reply(Reply::Array(parts)) = output else { return false };
             matches!(parts.get(1), Some(Reply::Integer(length)) if *length > MAX_ITEM_BYTES as i64)
         };
-        self.run(self.begin().then(lengths))
-            .await
-            .is_ok_and(|done| done.results.iter().any(is_long))
+        self.run_for_each(keys, length).await.is_ok_and(|results| results.iter().any(is_long))
     }
 
     /// Converts the result of a memcached read. Returns `None` if only a transaction can read the
-    /// items, because the reply is too large or the cluster is a shard.
+    /// items, because the reply is too large.
     async fn hits_unless_too_large(
         &self,
         values: Result<Vec<Value>, Error>,
@@ -175,7 +152,7 @@ impl Database {
         {
             return Ok(None);
         }
-        Ok(unless_shard(values)?.map(hits_from_values))
+        Ok(Some(hits_from_values(values?)))
     }
 
     /// Runs a storage command. `set`, `replace` and `cas` replace an item of any type.
@@ -199,9 +176,8 @@ impl Database {
         // memcached's `add` would treat a collection as missing and overwrite it.
         if self.is_plain(&[key]).await?
             && !(verb == StoreVerb::Add && self.has_transactions().await?)
-            && let Some(outcome) =
-                unless_shard(self.cluster.store(verb, key, flags, exptime, value).await)?
         {
+            let outcome = self.cluster.store(verb, key, flags, exptime, value).await?;
             let is_miss = matches!(outcome, Outcome::NotStored | Outcome::NotFound);
             if !is_miss || !self.has_collection(&[key]).await? {
                 return Ok(outcome);
@@ -241,12 +217,10 @@ impl Database {
     pub(super) async fn incr_or_decr(&self, key: &[u8], delta: Delta) -> Result<Option<u64>, Stop> {
         if self.is_plain(&[key]).await? {
             let number = match delta {
-                Delta::Incr(by) => self.cluster.incr(key, by).await,
-                Delta::Decr(by) => self.cluster.decr(key, by).await,
+                Delta::Incr(by) => self.cluster.incr(key, by).await?,
+                Delta::Decr(by) => self.cluster.decr(key, by).await?,
             };
-            if let Some(number) = unless_shard(number)?
-                && (number.is_some() || !self.has_collection(&[key]).await?)
-            {
+            if number.is_some() || !self.has_collection(&[key]).await? {
                 return Ok(number);
             }
         }
@@ -264,33 +238,33 @@ impl Database {
 
     /// Deletes `key` and returns whether it existed.
     pub(super) async fn delete(&self, key: &[u8]) -> Result<bool, Stop> {
-        if self.is_plain(&[key]).await?
-            && let Some(existed) = unless_shard(self.cluster.delete(key).await)?
-            && (existed || !self.has_collection(&[key]).await?)
-        {
-            return Ok(existed);
+        if self.is_plain(&[key]).await? {
+            let existed = self.cluster.delete(key).await?;
+            if existed || !self.has_collection(&[key]).await? {
+                return Ok(existed);
+            }
         }
         Ok(self.run_one(Op::delete(key)).await? == Output::Existed(true))
     }
 
     /// Sets the expiry time of `key` and returns whether the key exists.
     pub(super) async fn touch(&self, key: &[u8], exptime: i64) -> Result<bool, Stop> {
-        if self.is_plain(&[key]).await?
-            && let Some(exists) = unless_shard(self.cluster.touch(key, exptime).await)?
-            && (exists || !self.has_collection(&[key]).await?)
-        {
-            return Ok(exists);
+        if self.is_plain(&[key]).await? {
+            let exists = self.cluster.touch(key, exptime).await?;
+            if exists || !self.has_collection(&[key]).await? {
+                return Ok(exists);
+            }
         }
         Ok(self.run_one(Op::touch(key, expiry(exptime))).await? == Output::Existed(true))
     }
 
     /// Like [`Cluster::ttl`], but for items of any type.
     pub(super) async fn ttl(&self, key: &[u8]) -> Result<Option<Option<Duration>>, Stop> {
-        if self.is_plain(&[key]).await?
-            && let Some(ttl) = unless_shard(self.cluster.ttl(key).await)?
-            && (ttl.is_some() || !self.has_collection(&[key]).await?)
-        {
-            return Ok(ttl);
+        if self.is_plain(&[key]).await? {
+            let ttl = self.cluster.ttl(key).await?;
+            if ttl.is_some() || !self.has_collection(&[key]).await? {
+                return Ok(ttl);
+            }
         }
         // `PTTL` returns -2 for a missing key and -1 for a key that never expires.
         let ms = self.run_one(Op::command([b"pttl", key])).await?.number().filter(|ms| *ms != -2);
@@ -302,16 +276,17 @@ impl Database {
         if keys.is_empty() || !self.has_transactions().await? {
             return Ok(false);
         }
-        let types = keys.iter().map(|key| Op::command([b"type", key.as_ref()]));
+        let get_type = |key: &[u8]| [Op::command([b"type", key])];
         let is_collection = |output: &Output| match output {
             Output::Reply(Reply::Status(name)) => name != "none" && name != "string",
             _ => false,
         };
-        Ok(self.run(self.begin().then(types)).await?.results.iter().any(is_collection))
+        Ok(self.run_for_each(keys, get_type).await?.iter().any(is_collection))
     }
 
     /// Returns whether to try memcached commands for these keys. That requires database 0, and keys
-    /// that fit in a text protocol line.
+    /// that fit in a text protocol line. They are not used with `--shard`, because they would be
+    /// forwarded to other shards.
     ///
     /// A store without transactions offers no alternative. For its database 0, this therefore
     /// returns `true` even for other keys, and the memcached command then reports the invalid key.
@@ -320,7 +295,8 @@ impl Database {
             return Err(Stop::Usage(why));
         }
         let fit = keys.iter().all(|key| check_key(key.as_ref()).is_ok());
-        Ok(self.number() == 0 && (fit || !self.has_transactions().await?))
+        let is_reachable = self.number() == 0 && !self.cluster.is_pinned();
+        Ok(is_reachable && (fit || !self.has_transactions().await?))
     }
 
     /// Returns whether the store supports transactions. If it does not, it holds only items that
@@ -361,20 +337,19 @@ impl Database {
         Ok(self.transact(&transaction).await?)
     }
 
-    /// Runs a transaction on the shard that owns its keys, unless `--shard` has chosen one.
     pub(super) async fn transact(
         &self,
         transaction: &Transaction,
     ) -> Result<Done, TransactionError> {
-        let mut result = self.cluster.transact(transaction).await;
-        for _ in 0..MAX_REDIRECTIONS {
-            let Err(TransactionError::Failed(why)) = &result else { break };
-            let Some(owner) = shards::redirection(why).filter(|_| !self.is_single) else { break };
-            let connect = || shards::connect(&self.cluster, vec![owner]);
-            let shard = self.redirected.borrow_mut().entry(owner).or_insert_with(connect).clone();
-            result = shard.transact(transaction).await;
+        self.cluster.transact(transaction).await.map_err(|error| self.explain(error))
+    }
+
+    /// Replaces a redirection with its cause, unless `--shard` has caused it.
+    fn explain(&self, error: TransactionError) -> TransactionError {
+        match error.is_moved() && !self.cluster.is_pinned() {
+            true => Error::ClientError(NOT_UPGRADED.to_owned()).into(),
+            false => error,
         }
-        result
     }
 
     /// Runs one Redis command, and returns its reply.
@@ -424,15 +399,6 @@ impl Database {
             read = done.results.swap_remove(0);
         }
         Ok(None)
-    }
-}
-
-/// Converts the result of a memcached command to `None` if a shard has refused the command, in which
-/// case it had no effect.
-pub(super) fn unless_shard<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    match result {
-        Err(error) if error.is_from_shard() => Ok(None),
-        other => other.map(Some),
     }
 }
 

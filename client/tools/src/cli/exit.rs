@@ -9,6 +9,7 @@ use client_core::api::transaction::TransactionError;
 use client_core::error::Error;
 
 use super::console::Console;
+use super::shards::NOT_UPGRADED;
 
 /// The command succeeded.
 pub(crate) const SUCCESS: u8 = 0;
@@ -35,13 +36,16 @@ pub(crate) enum Stop {
 
 impl From<Error> for Stop {
     fn from(error: Error) -> Self {
-        Stop::Store(error)
+        match error.is_from_old_shard() {
+            true => refusal(NOT_UPGRADED),
+            false => Stop::Store(error),
+        }
     }
 }
 
 impl From<TransactionError> for Stop {
     fn from(error: TransactionError) -> Self {
-        Stop::Store(error.into())
+        Error::from(error).into()
     }
 }
 

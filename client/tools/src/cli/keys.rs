@@ -1,7 +1,5 @@
 //! Commands that operate on many keys: `list`, `delete --prefix` and `flush`. They cover all shards
-//! of a deployment.
-
-use std::collections::VecDeque;
+//! of a deployment, unless `--shard` has chosen one.
 
 use base::input::prefix_warning;
 use bytes::Bytes;
@@ -12,20 +10,19 @@ use client_core::error::Error;
 use model::item::ItemType;
 
 use super::commands::Executor;
-use super::database::{Database, unless_shard};
+use super::database::Database;
 use super::exit::{REFUSED, SUCCESS, Stop};
 use super::request::{FlushArgs, ListArgs, bytes};
-use super::shards::Shard;
 use super::text::display_bytes;
-use crate::transfer::lines;
+use crate::transfer::{keys_of_shard, lines};
 
 /// The maximum number of keys deleted in one transaction. This many keys of the maximum length fit
 /// in a transaction in every release.
 const DELETE_BATCH_SIZE: usize = 500;
 
-/// A paged listing of one cluster's keys with a prefix, in byte order.
+/// A paged listing of the keys with a prefix, in byte order.
 struct Keys<'a> {
-    cluster: &'a Cluster,
+    cluster: Cluster,
     db: u8,
     prefix: &'a [u8],
     /// Whether the store holds only items that memcached commands can see.
@@ -33,22 +30,25 @@ struct Keys<'a> {
     /// The `ml` cursor if `is_plain` is set, and the last key listed otherwise.
     after: Option<Vec<u8>>,
     has_ended: bool,
-    /// The keys that [`Keys::peek`] has fetched, and that the caller has not removed yet.
-    fetched: VecDeque<(Vec<u8>, ItemType)>,
 }
 
 impl<'a> Keys<'a> {
-    async fn begin(database: &Database, shard: &'a Shard, prefix: &'a [u8]) -> Result<Self, Stop> {
-        let db = database.number();
+    async fn begin(database: &Database, prefix: &'a [u8]) -> Result<Self, Stop> {
+        database.check_coverage(prefix).await?;
+        let (cluster, db) = (database.cluster.clone(), database.number());
         let is_plain = db == 0 && !database.has_transactions().await?;
-        let (cluster, fetched) = (&shard.cluster, VecDeque::new());
-        Ok(Keys { cluster, db, prefix, is_plain, after: None, has_ended: false, fetched })
+        Ok(Keys { cluster, db, prefix, is_plain, after: None, has_ended: false })
     }
 
     /// Fetches the next page of keys with their types, and sets `has_ended` after the last one.
     async fn page(&mut self) -> Result<Vec<(Vec<u8>, ItemType)>, Error> {
-        let cluster = self.cluster;
+        let cluster = &self.cluster;
         let after = self.after.take();
+        // A load balancer merges the ordered listings of all shards, so one shard has to be scanned.
+        if cluster.is_pinned() {
+            self.has_ended = true;
+            return keys_of_shard(cluster, self.db, self.prefix).await;
+        }
         if self.is_plain {
             let page = cluster.list_up_to(SHORT_PAGE_KEYS, self.prefix, after.as_deref()).await?;
             (self.has_ended, self.after) = (page.next.is_none(), page.next);
@@ -59,47 +59,27 @@ impl<'a> Keys<'a> {
         (self.has_ended, self.after) = (!page.has_more, keys.last().map(|(key, _)| key.clone()));
         Ok(keys)
     }
-
-    /// Makes the next key the first one in `fetched`, which stays empty only if there is none.
-    async fn peek(&mut self) -> Result<(), Error> {
-        while self.fetched.is_empty() && !self.has_ended {
-            self.fetched = self.page().await?.into();
-        }
-        Ok(())
-    }
-}
-
-/// Removes and returns the smallest next key of all `listings`.
-async fn next_key(listings: &mut [Keys<'_>]) -> Result<Option<(Vec<u8>, ItemType)>, Error> {
-    for keys in &mut *listings {
-        keys.peek().await?;
-    }
-    let rests = listings.iter_mut().map(|keys| &mut keys.fetched).filter(|it| !it.is_empty());
-    Ok(rests.min_by(|one, other| one[0].0.cmp(&other[0].0)).and_then(VecDeque::pop_front))
 }
 
 impl Executor<'_, '_> {
     /// Prints the keys in byte order, one per line.
     pub(super) async fn list(&mut self, args: &ListArgs) -> Result<u8, Stop> {
         let prefix = args.prefix.as_ref().map_or_default(bytes);
-        let shards = self.database.shards(&prefix).await?;
-        let mut listings = Vec::new();
-        for shard in shards.iter() {
-            listings.push(Keys::begin(&self.database, shard, &prefix).await?);
-        }
+        let mut keys = Keys::begin(&self.database, &prefix).await?;
         let mut is_empty = true;
-        while let Some((key, item_type)) = next_key(&mut listings).await? {
-            is_empty = false;
-            let name = display_bytes(&key);
-            let type_name = item_type.name();
-            if args.types || self.json && item_type != ItemType::String {
-                let members = || [lines::key_member(&key), ("type", type_name.into())];
-                self.print(format_args!("{type_name} {name}"), members)?;
-            } else {
-                self.print(name, || [lines::key_member(&key)])?;
+        while !keys.has_ended {
+            for (key, item_type) in keys.page().await? {
+                is_empty = false;
+                let name = display_bytes(&key);
+                let type_name = item_type.name();
+                if args.types || self.json && item_type != ItemType::String {
+                    let members = || [lines::key_member(&key), ("type", type_name.into())];
+                    self.print(format_args!("{type_name} {name}"), members)?;
+                } else {
+                    self.print(name, || [lines::key_member(&key)])?;
+                }
             }
         }
-        shards.check_unchanged().await?;
         if !is_empty {
             return Ok(SUCCESS);
         }
@@ -119,22 +99,16 @@ impl Executor<'_, '_> {
         if prefix.is_empty() {
             return Err(Stop::Usage("the prefix is empty; `flush` deletes all keys".into()));
         }
-        let is_deleted = database.is_plain(&[prefix]).await?
-            && unless_shard(database.cluster.delete_prefix(prefix).await)?.is_some();
-        if !is_deleted {
-            let shards = database.shards(prefix).await?;
-            for shard in shards.iter() {
-                let mut keys = Keys::begin(database, shard, prefix).await?;
-                let cluster = shard.cluster.for_bulk_transfer();
-                while !keys.has_ended {
-                    for part in keys.page().await?.chunks(DELETE_BATCH_SIZE) {
-                        let part = part.iter().map(|(key, _)| &key[..]);
-                        let command = [&b"del"[..]].into_iter().chain(part);
-                        cluster.command_in_database(database.number(), command).await?;
-                    }
+        if database.is_plain(&[prefix]).await? {
+            database.cluster.delete_prefix(prefix).await?;
+        } else {
+            let mut keys = Keys::begin(database, prefix).await?;
+            while !keys.has_ended {
+                for part in keys.page().await?.chunks(DELETE_BATCH_SIZE) {
+                    let part = part.iter().map(|(key, _)| &key[..]);
+                    database.run_one(Op::command([&b"del"[..]].into_iter().chain(part))).await?;
                 }
             }
-            shards.check_unchanged().await?;
         }
         self.print("Deleted", || [("outcome", "deleted".into())])
     }
@@ -156,14 +130,10 @@ impl Executor<'_, '_> {
                 return Ok(REFUSED);
             }
         }
-        if db != 0 {
+        if db != 0 || self.database.cluster.is_pinned() {
             self.database.run_one(Op::command(["flushdb"])).await?;
-        } else if unless_shard(self.database.cluster.flush_all(0).await)?.is_none() {
-            let shards = self.database.shards(b"").await?;
-            for shard in shards.iter() {
-                shard.cluster.command(["flushdb"]).await?;
-            }
-            shards.check_unchanged().await?;
+        } else {
+            self.database.cluster.flush_all(0).await?;
         }
         self.print("Deleted", || [("outcome", "deleted".into())])
     }

@@ -108,10 +108,9 @@ fn execute(arguments: &mut Arguments, console: &mut Console<'_>) -> Result<u8, S
         arguments.target.shard_hosts = Some(runtime()?.block_on(shards::hosts_of(&cluster, id))?);
     }
     let Arguments { target, json, db, command } = &*arguments;
-    let is_single = target.shard.is_some();
     let db = db.or_else(|| target.db());
-    let database = || target.cluster().map(|cluster| Database::new(cluster, db, is_single));
-    let for_copy = || target.cluster_for_copy().map(|it| Database::new(it, None, is_single));
+    let database = || target.cluster().map(|cluster| Database::new(cluster, db));
+    let for_copy = || target.cluster_for_copy().map(|it| Database::new(it, None));
     if console.is_process && command.exits_on_closed_stdout(console.interactive) {
         closed_pipe::end_with_reader();
     }
@@ -148,7 +147,7 @@ fn execute(arguments: &mut Arguments, console: &mut Console<'_>) -> Result<u8, S
             }
             let mut redis = *redis;
             redis.db = db;
-            runtime()?.block_on(bench::refuse_shards(target))?;
+            runtime()?.block_on(bench::check_shards(target, plan.redis && db == 0))?;
             bench::run(plan, &redis, shape, target, *json, console)
         }
     }

@@ -194,7 +194,8 @@ pub(crate) struct DeleteArgs {
     /// Alternative to the positional KEY
     #[arg(long = "key", id = "key_option", value_name = "KEY", conflicts_with = "prefix")]
     key_option: Option<OsString>,
-    /// Delete all keys that begin with TEXT. In database 0, this is atomic if TEXT has no spaces
+    /// Delete all keys that begin with TEXT. In database 0, this is atomic on each shard if TEXT has
+    /// no spaces
     #[arg(long, value_name = "TEXT")]
     prefix: Option<OsString>,
 }

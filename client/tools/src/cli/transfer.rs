@@ -7,17 +7,14 @@ use std::thread;
 
 use base::input::prefix_warning;
 use base::input::text_file::Lines;
-use client_core::error::Error;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 
 use super::args::{DumpArgs, LoadArgs};
 use super::console::Console;
 use super::database::Database;
 use super::exit::{REFUSED, SUCCESS, Stop};
 use super::request::bytes;
-use super::shards::Shards;
 use crate::transfer::{self, Batch, CHANNEL_CAPACITY, Progress, Record, Written, lines};
 
 type Batches = mpsc::Sender<Vec<Record>>;
@@ -29,12 +26,9 @@ pub(super) fn dump(
     console: &mut Console<'_>,
 ) -> Result<u8, Stop> {
     let prefix = args.prefix.as_ref().map_or_default(bytes);
-    let shards = runtime.block_on(database.shards(&prefix))?;
-    let mut total = prefix.is_empty().then_some(0);
-    for shard in shards.iter().filter(|_| prefix.is_empty()) {
-        let count = runtime.block_on(transfer::count(&shard.cluster))?;
-        total = total.zip(count).map(|(total, count)| total + count);
-    }
+    runtime.block_on(database.check_coverage(&prefix))?;
+    let cluster = &database.cluster;
+    let total = if prefix.is_empty() { runtime.block_on(transfer::count(cluster))? } else { None };
     // If the items go to a terminal, a progress bar would garble them.
     let is_drawn = !std::io::stdout().is_terminal();
     let progress = Progress::new("dump", total);
@@ -43,7 +37,7 @@ pub(super) fn dump(
         // Move the receiver into the scope so that an early return drops it, which stops the other
         // thread.
         let mut batches = batches;
-        let reading = read_shards(&shards, &prefix, out);
+        let reading = transfer::read_records(cluster, &prefix, out);
         let reading = scope.spawn(move || runtime.block_on(reading));
         let mut items = 0;
         let mut text = Vec::new();
@@ -100,12 +94,12 @@ pub(super) fn load(
             (name, &mut file)
         }
     };
-    let shards = runtime.block_on(database.shards(b""))?;
+    runtime.block_on(database.check_coverage(b""))?;
     let progress = Progress::new("load", size);
     let (out, batches) = mpsc::channel(CHANNEL_CAPACITY);
     let keep = args.keep;
     let (read, written) = thread::scope(|scope| {
-        let writing = write_shards(&shards, batches, keep);
+        let writing = transfer::write_records(&database.cluster, batches, keep, |_| {});
         let writing = scope.spawn(move || runtime.block_on(writing));
         let read = read_lines(input, limit, &out, &progress);
         drop(out);
@@ -131,57 +125,6 @@ pub(super) fn load(
             Err(Stop::Usage(text))
         }
     }
-}
-
-/// Sends the items of all `shards` to `out`, one shard after another. Returns the items that could
-/// not be read.
-async fn read_shards(shards: &Shards, prefix: &[u8], out: Batches) -> Result<Written, Stop> {
-    let mut unread = Written::default();
-    for shard in shards.iter() {
-        unread.add(match shard.is_shard {
-            true => transfer::read_shard(&shard.cluster, prefix, out.clone()).await?,
-            false => transfer::read_records(&shard.cluster, prefix, out.clone()).await?,
-        });
-    }
-    shards.check_unchanged().await?;
-    Ok(unread)
-}
-
-/// Stores each item from `batches` in the shard that serves its key. Also returns how many of the
-/// items were evicted.
-async fn write_shards(
-    shards: &Shards,
-    mut batches: mpsc::Receiver<Vec<Record>>,
-    keep: bool,
-) -> Result<(Written, u64), Error> {
-    let mut writers = JoinSet::new();
-    let mut senders = Vec::new();
-    for shard in shards.iter() {
-        let (sender, own) = mpsc::channel::<Vec<Record>>(1);
-        let cluster = shard.cluster.clone();
-        writers.spawn(async move { transfer::write_records(&cluster, own, keep, |_| {}).await });
-        senders.push(sender);
-    }
-    'all: while let Some(batch) = batches.recv().await {
-        let mut parts = Vec::from_iter(senders.iter().map(|_| Vec::new()));
-        for record in batch {
-            parts[shards.position_of(record.key())].push(record);
-        }
-        for (sender, part) in senders.iter().zip(parts) {
-            // If the receiver is gone, its task has failed and reports the reason below.
-            if sender.send(part).await.is_err() {
-                break 'all;
-            }
-        }
-    }
-    drop((batches, senders));
-    let (mut written, mut evicted) = (Written::default(), 0);
-    for result in writers.join_all().await {
-        let (of_shard, evicted_by_shard) = result?;
-        written.add(of_shard);
-        evicted += evicted_by_shard;
-    }
-    Ok((written, evicted))
 }
 
 fn join_thread<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {

@@ -14,6 +14,7 @@ use client_core::error::Error;
 use super::batch::Batch;
 use super::fetch::get_valid;
 use super::record::{ExtendedItem, keys_exist, now};
+use super::shards::may_reach_several;
 use super::spool::{Spool, spool_failed};
 
 /// The tolerance for expiry times, in seconds.
@@ -116,7 +117,11 @@ impl EvictionTracker {
             (watched.evictions_before, watched.keys.take(), watched.largest)
         };
         let memory = MemoryStats::of(store).await?;
-        if memory.evictions == before && !memory.is_full(largest) {
+        // The statistics say nothing about other shards.
+        if memory.evictions == before
+            && !memory.is_full(largest)
+            && !may_reach_several(store).await?
+        {
             return Ok(0);
         }
         let Some(keys) = keys else { return Ok(memory.evictions.saturating_sub(before)) };

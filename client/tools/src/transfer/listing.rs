@@ -14,6 +14,7 @@ use client_core::api::transaction::{Op, Output, Reply, Transaction, TransactionE
 use client_core::connection::protocol::{Listed, parse_number};
 use client_core::connection::{Connection, NoReply};
 use client_core::error::Error;
+use model::commands::GET_LAYOUT;
 use model::item::ItemType;
 use protocol::memcached::parse_refusal_line;
 use tokio::time::{Instant, sleep};
@@ -21,6 +22,7 @@ use tokio::time::{Instant, sleep};
 use super::digest::fingerprint;
 use super::parts::is_staging;
 use super::record::select;
+use super::shards::parse_layout;
 use super::spool::{Spool, SpoolReader, spool_failed};
 
 /// The maximum number of attempts at a listing of all keys at once. An interrupted listing starts
@@ -151,23 +153,43 @@ impl FingerprintSet {
     }
 }
 
-/// Returns the databases that contain items, or all databases if the user is not permitted to count
-/// other users' items.
+/// Returns the databases that contain items, or whose items the user is not permitted to count.
 pub(super) async fn databases_in_use(from: &Cluster) -> Result<Vec<u8>, Error> {
-    // `INFO` lists the databases. `DBSIZE` is sent only because it fails for a user who may not
-    // count other users' items.
-    let sizes = [Op::command(["dbsize"]), Op::command(["info", "keyspace"])];
+    // `INFO` lists the databases, but counts only the user's own items, and may leave out other
+    // shards. Reading the layout fails for a restricted user, and reveals shards.
+    let sizes = [Op::command([GET_LAYOUT]), Op::command(["info", "keyspace"])];
     match from.transact(&Transaction::new().then(sizes)).await.map_err(Error::from) {
         Ok(done) => {
-            let Some(Output::Reply(Reply::Bytes(info))) = done.results.last() else {
+            let [Output::Reply(layout), Output::Reply(Reply::Bytes(info))] = &done.results[..]
+            else {
                 return Err(TransactionError::misfit().into());
             };
+            if !from.is_pinned() && parse_layout(layout)?.is_some() {
+                return count_each_database(from).await;
+            }
             let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
             Ok(String::from_utf8_lossy(info).lines().filter_map(number).collect())
         }
-        Err(error) if error.is_refusal() => Ok((0..=last_database(from).await?).collect()),
+        Err(error) if error.is_refusal() => count_each_database(from).await,
         Err(error) => Err(error),
     }
+}
+
+/// Implements [`databases_in_use`] with one `DBSIZE` for each database, which reaches its shards.
+async fn count_each_database(from: &Cluster) -> Result<Vec<u8>, Error> {
+    let databases = 0..=last_database(from).await?;
+    let count = |db| Transaction::in_database(db).then([Op::command(["dbsize"])]);
+    let counts = from.transact_each(&Vec::from_iter(databases.clone().map(count))).await?;
+    let mut in_use = Vec::new();
+    for (db, count) in databases.zip(counts) {
+        match count {
+            Ok(done) if done.results[0].number() == Some(0) => {}
+            Err(error) if error.is_moved() && from.is_pinned() => {}
+            Err(TransactionError::Store(error)) if !error.is_refusal() => return Err(error),
+            Ok(_) | Err(_) => in_use.push(db),
+        }
+    }
+    Ok(in_use)
 }
 
 /// Returns the highest database that can be selected, which depends on the cluster's release and

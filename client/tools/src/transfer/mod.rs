@@ -43,6 +43,7 @@ mod record;
 pub mod redis;
 mod rule;
 mod scan;
+mod shards;
 mod spool;
 mod support;
 #[cfg(test)]
@@ -63,7 +64,8 @@ pub(crate) use read::read_records;
 pub use read::{Which, count, read};
 pub(crate) use record::{Contents, Record};
 pub use record::{Entry, now};
-pub(crate) use scan::read_shard;
+pub(crate) use scan::keys_of_shard;
+pub(crate) use shards::read_layout;
 pub(crate) use write::write_records;
 pub use write::{write, write_and_check};
 pub use written::{Refused, Written};

@@ -109,7 +109,7 @@ impl ItemReader<'_> {
         keys: &[Vec<u8>],
         bytes: usize,
     ) -> Result<Vec<Option<Page>>, TransactionError> {
-        let results = self.run(keys.iter().map(|key| get(key, bytes)).collect()).await?;
+        let results = self.run_for_each(keys, |key| get(key, bytes)).await?;
         keys.iter().zip(results).map(|(key, output)| Page::of(self.db, key, output)).collect()
     }
 
@@ -126,9 +126,8 @@ impl ItemReader<'_> {
             (0..found.len()).filter(|at| found[*at].as_ref().is_some_and(needs_page)),
         );
         if let Some(bytes) = FIRST_PAGES_BYTES.checked_div(unread.len()) {
-            let pages =
-                unread.iter().map(|at| Page::request(&keys[*at], bytes.min(PART_BYTES), None));
-            for (output, at) in self.run(pages.collect()).await?.into_iter().zip(unread) {
+            let page = |at: &usize| Page::request(&keys[*at], bytes.min(PART_BYTES), None);
+            for (output, at) in self.run_for_each(&unread, page).await?.into_iter().zip(unread) {
                 found[at] = Page::of(self.db, &keys[at], output)?;
             }
         }
@@ -221,6 +220,16 @@ impl ItemReader<'_> {
         Ok(Page::of(self.db, key, head)?.map(|page| Page { contents, next, ..page }))
     }
 
+    /// Runs one read for each of `keys`, which may be on different shards.
+    async fn run_for_each<K>(
+        self,
+        keys: &[K],
+        read: impl Fn(&K) -> Op,
+    ) -> Result<Vec<Output>, TransactionError> {
+        self.store.transact_parts(self.db, keys, |all, key| all.then([read(key)])).await
+    }
+
+    /// Runs reads of one key atomically.
     async fn run(self, operations: Vec<Op>) -> Result<Vec<Output>, TransactionError> {
         Ok(self.store.transact(&Transaction::in_database(self.db).then(operations)).await?.results)
     }

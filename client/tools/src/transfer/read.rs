@@ -15,7 +15,7 @@ use super::fetch::fetch;
 use super::listing::Listing;
 use super::parts::is_staging;
 use super::record::{Entry, Record};
-use super::scan::read_extended;
+use super::scan::{read_extended, read_shard};
 use super::support::has_transactions;
 use super::written::Written;
 
@@ -42,7 +42,7 @@ enum UnsupportedItems {
     Skip,
 }
 
-/// Returns the number of items in the store, if the server reports it.
+/// Returns the number of items in the store, if the server reports it. A shard counts only its own.
 ///
 /// # Errors
 /// Fails if the store cannot be reached.
@@ -68,6 +68,9 @@ pub(crate) async fn read_records(
     prefix: &[u8],
     out: mpsc::Sender<Vec<Record>>,
 ) -> Result<Written, Error> {
+    if from.is_pinned() {
+        return read_shard(from, prefix, out).await;
+    }
     let which = Which::Listed { prefix: prefix.to_vec() };
     if !has_transactions(from).await? {
         return Ok(read_plain(from, which, UnsupportedItems::Refuse, out).await?.0);

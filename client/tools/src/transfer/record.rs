@@ -5,13 +5,14 @@
 //! memcached's meta commands can access, or an [`ExtendedItem`], which needs transactions.
 //!
 //! A server handles a connection's transactions one at a time, so each transaction carries many
-//! items.
+//! items. That is impossible in a spread database, unless the client is pinned to one shard. There,
+//! a pipeline has one transaction for each item.
 
 use std::time::{Duration, SystemTime};
 
 use base::os::time::unix_ms;
 use client_core::api::cluster::Cluster;
-use client_core::api::transaction::{Expiry, Op, Transaction, TransactionError};
+use client_core::api::transaction::{Done, Expiry, Op, Transaction, TransactionError};
 use client_core::connection::Value;
 use client_core::error::Error;
 use model::item::ItemType;
@@ -182,14 +183,34 @@ pub(super) async fn put_all(
     items: &[ExtendedItem],
     rule: &WriteRule,
 ) -> Result<bool, TransactionError> {
+    let done = store.transact(&put_transaction(items, rule)).await?;
+    Ok(record_put(items, rule, &done))
+}
+
+/// Like [`put_all`], but stores each item on its own, and returns the result for each.
+pub(super) async fn put_separately(
+    store: &Cluster,
+    items: &[ExtendedItem],
+    rule: &WriteRule,
+) -> Result<Vec<Result<bool, TransactionError>>, TransactionError> {
+    let each = Vec::from_iter(items.chunks(1).map(|item| put_transaction(item, rule)));
+    let results = items.chunks(1).zip(store.transact_each(&each).await?);
+    Ok(results.map(|(item, done)| Ok(record_put(item, rule, &done?))).collect())
+}
+
+fn put_transaction(items: &[ExtendedItem], rule: &WriteRule) -> Transaction {
     let db = items.first().map_or(0, |item| item.db);
-    let transaction = Transaction::in_database(db)
+    Transaction::in_database(db)
         .when(items.iter().filter_map(|item| rule.condition(db, &item.key)))
         .then(put_each(items))
-        .then(rule.stamp());
-    let done = store.transact(&transaction).await?;
-    rule.record(db, items.iter().map(|item| &item.key[..]), &done);
-    Ok(done.is_met)
+        .then(rule.stamp())
+}
+
+/// Reports the result of a [`put_transaction`] to `rule`, and returns whether the items were stored.
+fn record_put(items: &[ExtendedItem], rule: &WriteRule, done: &Done) -> bool {
+    let db = items.first().map_or(0, |item| item.db);
+    rule.record(db, items.iter().map(|item| &item.key[..]), done);
+    done.is_met
 }
 
 /// Returns the operations that store items with distinct keys. Strings without flags or expiry
@@ -219,9 +240,11 @@ fn put_each(items: &[ExtendedItem]) -> Vec<Op> {
 pub(super) async fn keys_exist(store: &Cluster, keys: &[(u8, &[u8])]) -> Result<Vec<bool>, Error> {
     let mut found = Vec::with_capacity(keys.len());
     for keys in keys.chunks(MAX_TRANSACTION_KEYS) {
-        let exists = |(db, key): &(u8, &[u8])| [select(*db), Op::command([b"exists", *key])];
-        let done = store.transact(&Transaction::new().then(keys.iter().flat_map(exists))).await?;
-        found.extend(done.results.chunks(2).map(|pair| pair[1].number() == Some(1)));
+        let exists = |all: Transaction, (db, key): &(u8, &[u8])| {
+            all.then([select(*db), Op::command([b"exists", *key])])
+        };
+        let results = store.transact_parts(0, keys, exists).await?;
+        found.extend(results.chunks(2).map(|pair| pair[1].number() == Some(1)));
     }
     Ok(found)
 }

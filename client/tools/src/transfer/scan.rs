@@ -1,6 +1,8 @@
 //! Reads the items of a cluster that meta commands cannot read: collections, items outside database
 //! 0, very large strings, and items whose keys are empty or too long for a request line.
 
+use std::collections::BTreeMap;
+
 use client_core::api::cluster::Cluster;
 use client_core::api::meta::{ENCODED_KEY_BYTES, check_any_key};
 use client_core::error::Error;
@@ -43,13 +45,32 @@ pub(super) async fn read_extended(
     read(store, prefix, Some(large), records).await
 }
 
-/// Like [`read_extended`], but also reads the plain items, because a shard refuses meta commands.
-pub(crate) async fn read_shard(
+/// Like [`read_extended`], but also reads the plain items, because meta commands cannot be
+/// pinned to `shard`.
+pub(super) async fn read_shard(
     shard: &Cluster,
     prefix: &[u8],
     records: mpsc::Sender<Vec<Record>>,
 ) -> Result<Written, Error> {
-    read(&shard.for_bulk_transfer(), prefix, None, records).await
+    read(shard, prefix, None, records).await
+}
+
+/// Returns the keys in `db` that begin with `prefix`, with their types and in byte order. `shard` is
+/// a pinned client.
+pub(crate) async fn keys_of_shard(
+    shard: &Cluster,
+    db: u8,
+    prefix: &[u8],
+) -> Result<Vec<(Vec<u8>, ItemType)>, Error> {
+    let mut found = BTreeMap::new();
+    for item_type in ItemType::ALL {
+        let mut scan = KeyScan::new(shard, db);
+        (scan.pattern, scan.item_type) = (pattern(prefix, 0), Some(item_type));
+        while let Some(keys) = scan.next().await? {
+            found.extend(keys.into_iter().map(|key| (key, item_type)));
+        }
+    }
+    Ok(found.into_iter().collect())
 }
 
 /// Implements [`read_extended`]. If `large` is `None`, no plain items have been read yet.
@@ -188,8 +209,9 @@ mod tests {
         let store = Fake::start(move |_, body| match &commands_of(body)[..] {
             [scan] if scan.contains(r" match \\a\\** ") => pages.next().unwrap(),
             // Only database 5 has items.
-            [first, _] if first == "dbsize" => {
-                met([Raw::Integer(0), Raw::bulk("# Keyspace\r\ndb5:keys=4,expires=0\r\n")])
+            [first, ..] if first == "shards.get" => {
+                let no_layout = Raw::Array(vec![Raw::bulk("")]);
+                met([no_layout, Raw::bulk("# Keyspace\r\ndb5:keys=4,expires=0\r\n")])
             }
             [_, _, ..] => packed(&REPLY_TOO_LARGE),
             gets => {

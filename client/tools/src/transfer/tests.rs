@@ -289,6 +289,7 @@ async fn evicted_by(evicts: &'static str, evictions: u64, bytes: u64) -> u64 {
                      1000\r\nEND\r\n"
                 )
             }
+            _ if line.starts_with("txn ") => "ERROR\r\n".to_owned(),
             _ if line.starts_with("ms ") => "HD c1\r\n".to_owned(),
             _ if line.starts_with("mg there") => "VA 1 f7 c1 t-1 h0 l0\r\nx\r\n".to_owned(),
             _ => "EN\r\n".to_owned(),

@@ -19,7 +19,9 @@ use tokio::task::JoinSet;
 use super::batch::LANES;
 use super::evictions::EvictionTracker;
 use super::parts::MultipartWriter;
-use super::record::{Entry, ExtendedItem, MAX_TRANSACTION_KEYS, Record, keys_exist, put_all};
+use super::record::{
+    Entry, ExtendedItem, MAX_TRANSACTION_KEYS, Record, keys_exist, put_all, put_separately,
+};
 use super::rule::WriteRule;
 use super::support::has_transactions;
 use super::written::Written;
@@ -97,7 +99,7 @@ async fn write_all(
     for _ in 0..LANES {
         let (lane, mut batches) = mpsc::channel::<Vec<Record>>(1);
         lanes.push(lane);
-        let cluster = to.for_bulk_transfer();
+        let cluster = to.clone();
         let rule = rule.clone();
         let copied = copied.clone();
         let progress = progress.clone();
@@ -191,7 +193,8 @@ async fn store(
         let mut items = Vec::new();
         for record in records.drain(..reorderable_prefix_len(&records)) {
             match record {
-                Record::Plain(entry) if rule.needs_transactions() => {
+                // A meta command cannot be pinned to a shard.
+                Record::Plain(entry) if rule.needs_transactions() || cluster.is_pinned() => {
                     match cluster.check_size(&entry.value) {
                         Ok(()) => items.push(entry.into()),
                         Err(error) => written.refuse(&entry, error),
@@ -201,8 +204,7 @@ async fn store(
                 Record::Extended(item) => items.push(item),
             }
         }
-        let for_shard = store_plain(cluster, entries, rule.keep, copied, written).await?;
-        items.extend(for_shard.into_iter().map(ExtendedItem::from));
+        store_plain(cluster, entries, rule.keep, copied, written).await?;
         items.sort_by_key(|item| item.db);
         for items in
             items.chunk_by(|a, b| a.db == b.db).flat_map(|all| all.chunks(MAX_TRANSACTION_KEYS))
@@ -225,15 +227,14 @@ fn reorderable_prefix_len(records: &[Record]) -> usize {
     records.iter().take_while(|record| keys.insert((record.db(), record.key()))).count()
 }
 
-/// Stores plain strings with memcached meta commands. A shard refuses those commands, so this
-/// returns the entries that the caller must store with transactions instead.
+/// Stores plain strings with memcached meta commands.
 async fn store_plain(
     cluster: &Cluster,
     entries: Vec<Entry>,
     keep: bool,
     copied: &EvictionTracker,
     written: &mut Written,
-) -> Result<Vec<Entry>, Error> {
+) -> Result<(), Error> {
     let verb = if keep { StoreVerb::Add } else { StoreVerb::Set };
     let mut calls = Vec::new();
     let mut sent = Vec::new();
@@ -250,9 +251,8 @@ async fn store_plain(
         }
     }
     if calls.is_empty() {
-        return Ok(Vec::new());
+        return Ok(());
     }
-    let mut for_shard = Vec::new();
     for (entry, reply) in sent.into_iter().zip(cluster.run_each(calls).await?) {
         match reply.and_then(meta::outcome) {
             Ok((Outcome::Stored, _)) => {
@@ -260,19 +260,19 @@ async fn store_plain(
                 copied.record_plain(&entry.key, entry.value.len(), entry.expires);
             }
             Ok(_) => written.kept += 1,
-            Err(error) if error.is_from_shard() => for_shard.push(entry),
             Err(error) if error.is_refusal() => {
                 written.refuse(&entry, error.of_value(entry.value.len()));
             }
             Err(error) => return Err(error),
         }
     }
-    Ok(for_shard)
+    Ok(())
 }
 
 /// Stores items of one database in a single transaction. The whole transaction has no effect if one
 /// item is refused, or if `rule` protects one key. The items are then split in half and
-/// retried until the responsible items are found.
+/// retried until the responsible items are found. Items of several slots of a spread database are
+/// stored separately.
 async fn store_extended(
     cluster: &Cluster,
     items: &[ExtendedItem],
@@ -280,9 +280,14 @@ async fn store_extended(
     copied: &EvictionTracker,
     written: &mut Written,
 ) -> Result<(), Error> {
-    let mut parts = vec![items];
-    while let Some(part) = parts.pop() {
-        match put_all(cluster, part, rule).await {
+    // Each part comes with its result if it has already been sent.
+    let mut parts = vec![(items, None)];
+    while let Some((part, result)) = parts.pop() {
+        let result = match result {
+            Some(result) => result,
+            None => put_all(cluster, part, rule).await,
+        };
+        match result {
             Ok(true) => {
                 written.stored += part.len() as u64;
                 part.iter().for_each(|item| copied.record_extended(item));
@@ -293,9 +298,13 @@ async fn store_extended(
                 let error = Error::from(error);
                 part.iter().for_each(|it| written.refuse_key(&it.key, it.line, error.clone()));
             }
+            Err(error) if error.is_cross_slot() => {
+                let results = put_separately(cluster, part, rule).await?;
+                parts.extend(part.chunks(1).zip(results.into_iter().map(Some)).rev());
+            }
             Ok(false) | Err(_) => {
                 let (first, second) = part.split_at(part.len() / 2);
-                parts.extend([second, first]);
+                parts.extend([(second, None), (first, None)]);
             }
         }
     }

@@ -28,6 +28,10 @@
 //! paused for longer than the TTL does not know that it has lost the lock, but the system that
 //! receives its writes can detect this from the token. See `docs/reference/locks.md`.
 //!
+//! When the item moves to another shard, it gets a new cas token there, and that shard's counter
+//! continues above the old shard's. The holder keeps its fencing token, and is still recognized by
+//! the item's value.
+//!
 //! # Waiting
 //!
 //! `queue.rs` describes how clients wait for a lock and in which order they get it.
@@ -303,7 +307,8 @@ impl Contender {
     async fn check_lock(&mut self, may_wait: bool) -> Result<Option<Lock>, Error> {
         let item = self.item.clone();
 
-        // Read the lock and its queue from one snapshot.
+        // Read the lock and its queue from one snapshot. In a spread database, they may be on two
+        // shards. That can only make this client try at the wrong time, which `add` makes safe.
         let keys = [item.key.as_str(), self.queue.key()];
         self.watcher.seen = None;
         let found = item.cluster.gets(&keys).await?;

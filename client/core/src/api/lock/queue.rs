@@ -64,7 +64,7 @@ impl Queue {
     }
 
     /// Returns whether this client should try to take the lock now. Both arguments must come from
-    /// the same snapshot.
+    /// the same check.
     pub(super) fn is_my_turn(&mut self, is_free: bool, queue: Option<&Value>) -> bool {
         let lines = queue.map_or_default(lines);
         let place = lines.iter().position(|line| *line == self.line);
@@ -194,7 +194,7 @@ enum WatcherState {
     /// A watch is running. `is_live` is true if it has been established and its last request got a
     /// reply.
     Watching { watch: Watch, is_live: bool, _place: OwnedSemaphorePermit },
-    /// The cluster does not support watches, or the watch has ended.
+    /// The cluster does not support watches, database 0 is spread, or the watch has ended.
     Without,
 }
 

@@ -53,6 +53,19 @@ impl TransactionError {
         }
     }
 
+    /// Returns whether shards have refused to use the transaction's keys or databases together.
+    #[doc(hidden)]
+    pub fn is_cross_slot(&self) -> bool {
+        matches!(self, TransactionError::Failed(why) if why.starts_with("CROSSSLOT"))
+    }
+
+    /// Returns whether a shard has redirected the transaction to the owner of its keys. That happens
+    /// only to a pinned client, and on shards that are not completely upgraded.
+    #[doc(hidden)]
+    pub fn is_moved(&self) -> bool {
+        matches!(self, TransactionError::Failed(why) if why.starts_with("MOVED "))
+    }
+
     /// Returns the error for a reply that violates the protocol.
     #[doc(hidden)]
     pub fn misfit() -> Self {

@@ -40,6 +40,9 @@
 //!
 //! Keys may contain any bytes and be up to 64 KiB long. `docs/reference/limits.md` lists the other
 //! limits.
+//!
+//! On [shards](Cluster#shards), the keys of a transaction in a spread database must have the same
+//! hash slot, as `{ada}:checking` and `{ada}:savings` do. It otherwise fails with `CROSSSLOT`.
 
 mod builder;
 mod error;
@@ -48,9 +51,13 @@ mod output;
 #[cfg(test)]
 mod tests;
 
-use super::cluster::Cluster;
+use std::borrow::Cow;
 
 use model::commands::SPAN_SLOTS;
+
+use super::cluster::Cluster;
+use crate::connection::Answer;
+use crate::error::Error;
 
 pub use builder::Transaction;
 pub use error::TransactionError;
@@ -70,19 +77,68 @@ impl Cluster {
     /// See [`TransactionError`]. Nothing has changed unless the error reports that the outcome is
     /// unknown.
     pub async fn transact(&self, transaction: &Transaction) -> Result<Done, TransactionError> {
-        match transaction.decode_reply(self.run(transaction.to_call()?).await) {
-            // Retry with `SPAN_SLOTS`, which allows keys of several slots. It is not sent at first,
-            // because only a shard supports it.
-            Err(TransactionError::Failed(why))
-                if self.spans_slots && why.starts_with("CROSSSLOT") =>
-            {
-                let spanning = transaction.clone().then([Op::command([SPAN_SLOTS])]);
-                let mut done = spanning.decode_reply(self.run(spanning.to_call()?).await)?;
-                done.results.truncate(done.results.len() - usize::from(done.is_met));
-                Ok(done)
+        let sent = self.to_send(transaction);
+        self.decode(&sent, self.run(sent.to_call()?).await)
+    }
+
+    /// Pipelines independent transactions, and returns the result of each. Unlike a single
+    /// transaction, they may be for different shards.
+    #[doc(hidden)]
+    pub async fn transact_each(
+        &self,
+        transactions: &[Transaction],
+    ) -> Result<Vec<Result<Done, TransactionError>>, TransactionError> {
+        let sent = Vec::from_iter(transactions.iter().map(|it| self.to_send(it)));
+        let calls = sent.iter().map(|it| it.to_call()).collect::<Result<_, _>>()?;
+        let answers = self.run_each(calls).await?;
+        Ok(sent.iter().zip(answers).map(|(sent, answer)| self.decode(sent, answer)).collect())
+    }
+
+    /// Runs the operations that `build` returns for each of `parts`, and returns their results in
+    /// order. They form one transaction, unless shards refuse to combine their keys. Each part then
+    /// has a transaction of its own, so this is only for operations that can be repeated.
+    ///
+    /// `build` appends a part's operations to a transaction in database `db`.
+    #[doc(hidden)]
+    pub async fn transact_parts<T>(
+        &self,
+        db: u8,
+        parts: &[T],
+        build: impl Fn(Transaction, &T) -> Transaction,
+    ) -> Result<Vec<Output>, TransactionError> {
+        let begin = || Transaction::in_database(db);
+        match self.transact(&parts.iter().fold(begin(), &build)).await {
+            Err(error) if error.is_cross_slot() => {
+                let each = Vec::from_iter(parts.iter().map(|part| build(begin(), part)));
+                let mut results = Vec::new();
+                for done in self.transact_each(&each).await? {
+                    results.extend(done?.results);
+                }
+                Ok(results)
             }
-            result => result,
+            done => Ok(done?.results),
         }
+    }
+
+    /// Adds the command that pins a transaction, if this client is pinned.
+    fn to_send<'a>(&self, transaction: &'a Transaction) -> Cow<'a, Transaction> {
+        match self.is_pinned() {
+            true => Cow::Owned(transaction.clone().then([Op::command([SPAN_SLOTS])])),
+            false => Cow::Borrowed(transaction),
+        }
+    }
+
+    /// Decodes the reply to a transaction from [`Cluster::to_send`], without the added result.
+    fn decode(
+        &self,
+        sent: &Transaction,
+        answer: Result<Answer, Error>,
+    ) -> Result<Done, TransactionError> {
+        let mut done = sent.decode_reply(answer)?;
+        if self.is_pinned() && done.is_met {
+            done.results.pop();
+        }
+        Ok(done)
     }
 
     /// Runs one Redis command in database 0. The command runs as a transaction, so it takes effect

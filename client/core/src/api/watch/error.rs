@@ -25,11 +25,12 @@ pub enum WatchError {
         oldest: EventId,
     },
 
-    /// The reply came from a different cluster, such as one restored from a backup. That cluster's
-    /// revisions are unrelated to the ones that the watch has seen.
+    /// The reply came from a different cluster, such as one restored from a backup, or the shard to
+    /// which the database has moved. That cluster's revisions are unrelated to the ones that the
+    /// watch has seen.
     #[error(
         "the reply came from a different cluster than the one being watched, which can happen \
-             after a restore; list the items again"
+             after a restore or a move between shards; list the items again"
     )]
     OtherCluster,
 

@@ -186,7 +186,12 @@ impl Follower {
     }
 
     fn check_cluster(&self, polled: &EventsReply) -> Result<(), WatchError> {
-        if polled.cluster == self.cluster_id { Ok(()) } else { Err(WatchError::OtherCluster) }
+        match polled.cluster == self.cluster_id {
+            true => Ok(()),
+            // The database has moved to another shard.
+            false if polled.is_shard => Err(WatchError::TooOld { oldest: EventId(polled.through) }),
+            false => Err(WatchError::OtherCluster),
+        }
     }
 }
 
@@ -217,10 +222,10 @@ impl Source {
         Ok(Source { cluster, db, prefixes: vec![Bytes::copy_from_slice(prefix)] })
     }
 
-    /// Fetches the latest revision and the cluster's id.
+    /// Fetches the latest revision and the id of the cluster that has the database.
     pub(super) async fn fetch_latest(&self) -> Result<EventsReply, WatchError> {
-        self.request(EventsPoll::default().transaction(), Duration::ZERO, EventsReply::from_reply)
-            .await
+        let poll = EventsPoll { db: self.db, ..EventsPoll::default() };
+        self.request(poll.transaction(), Duration::ZERO, EventsReply::from_reply).await
     }
 
     /// Fetches up to `count` events after a position. A `count` of 0 requests as many as fit in a

@@ -53,8 +53,9 @@ pub(super) struct Survey {
     reserved: Option<String>,
     /// The size of the largest item that needs a temporary file.
     spooled_bytes: usize,
-    /// The smallest and largest key. Any prefix that these two share is shared by all keys.
-    key_range: Option<[Vec<u8>; 2]>,
+    /// The smallest and largest key, with their databases. Any prefix that these two share is shared
+    /// by all keys.
+    key_range: Option<[(Vec<u8>, u8); 2]>,
 }
 
 impl Survey {
@@ -86,9 +87,10 @@ impl Survey {
         if item.part.is_some() && *bytes >= MEMORY_BYTES / 2 {
             self.spooled_bytes = self.spooled_bytes.max(*bytes);
         }
-        match self.key_range.get_or_insert_with(|| [item.key.clone(), item.key.clone()]) {
-            [least, _] if item.key < *least => least.clone_from(&item.key),
-            [_, greatest] if item.key > *greatest => greatest.clone_from(&item.key),
+        let place = || (item.key.clone(), item.db);
+        match self.key_range.get_or_insert_with(|| [place(), place()]) {
+            [least, _] if item.key < least.0 => *least = place(),
+            [_, greatest] if item.key > greatest.0 => *greatest = place(),
             _ => {}
         }
         if item_type == ItemType::Stream && item.key.starts_with(CHANGES_PREFIX) {
@@ -127,9 +129,9 @@ impl Survey {
 
         // Test the write permission on the smallest and largest key. The conditions contradict
         // each other, so nothing is deleted.
-        for key in key_range.iter().flatten() {
-            let unsatisfiable =
-                Transaction::new().when([Condition::exists(key), Condition::missing(key)]);
+        for (key, db) in key_range.iter().flatten() {
+            let unsatisfiable = Transaction::in_database(*db)
+                .when([Condition::exists(key), Condition::missing(key)]);
             match to.transact(&unsatisfiable.then([Op::delete(key)])).await.map_err(Error::from) {
                 Ok(_) => continue,
                 Err(error) if !error.is_refusal() => return Err(error.into()),

@@ -1,50 +1,94 @@
 //! Finds the primaries of a Redis Cluster, and selects the keys that belong to one shard.
 //!
 //! Both Redis Cluster and a sharded deployment of this store map each key to one of 16,384 *slots*.
-//! A *shard* is a cluster of this store that owns some of them.
+//! A *shard* is a cluster of this store that owns some of them. The two differ in the databases from
+//! 1 on: a Redis Cluster divides them by the same slots, whereas a shard owns them whole.
 
 use std::sync::Arc;
 
 use base::input::Address;
 use client_core::connection::access::Access;
-use model::shards::{SLOTS, SlotRange, Slots, count_slots, slot_of};
+use model::item::{DATABASES, Db};
+use model::shards::{SLOTS, SlotRange, Slots, count_slots, slot_in, slot_of};
 
 use super::link::{Link, Reply, SourceError, Url};
 use super::replies::MAX_PAGE_BYTES;
 
-/// Selects the keys to copy by their slots. The default, `None`, selects all keys.
+/// Selects the keys that one primary of the source has for one shard. The default selects all keys.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(super) struct SlotFilter(Option<Arc<Slots>>);
+pub(super) struct SlotFilter {
+    /// The primary's hash slots, which apply to all databases, or `None` for all slots.
+    source: Option<Arc<Slots>>,
+    /// The shard's hash slots and database slots, or `None` for all slots.
+    shard: Option<Arc<Slots>>,
+}
 
 impl SlotFilter {
+    /// Returns the filter for a primary with these hash slots.
     pub(super) fn of(ranges: &[SlotRange]) -> SlotFilter {
         let slots = Slots::from_iter(ranges.iter().copied());
-        SlotFilter((slots.count() < usize::from(SLOTS)).then(|| Arc::new(slots)))
+        let source = (slots.count() < usize::from(SLOTS)).then(|| Arc::new(slots));
+        SlotFilter { source, shard: None }
     }
 
-    pub(super) fn selects(&self, key: &[u8]) -> bool {
-        self.0.as_ref().is_none_or(|slots| slots.contains(slot_of(key)))
+    /// Returns the filter for a shard that owns `slots`.
+    pub(super) fn of_shard(slots: &Slots) -> SlotFilter {
+        SlotFilter {
+            source: None,
+            shard: (*slots != Slots::all()).then(|| Arc::new(slots.clone())),
+        }
+    }
+
+    /// Returns whether `key` of the database `db` is selected. A database that no shard can have is
+    /// divided like database 0, so that each of its keys is reported once.
+    pub(super) fn selects(&self, db: impl TryInto<Db>, key: &[u8]) -> bool {
+        let db = db.try_into().ok().filter(|db| *db < DATABASES).unwrap_or(0);
+        self.source.as_ref().is_none_or(|slots| slots.contains(slot_of(key)))
+            && self.shard.as_ref().is_none_or(|slots| slots.contains(slot_in(db, key)))
+    }
+
+    /// Returns the hash slots of the selected keys of `db`.
+    pub(super) fn hash_slots_in(&self, db: u8) -> Slots {
+        let all = Slots::of_database(0);
+        let owned = match &self.shard {
+            Some(slots) if db == 0 => slots.hash_slots(),
+            Some(slots) if !slots.overlaps(&Slots::of_database(db.into())) => Slots::default(),
+            Some(_) | None => all,
+        };
+        match &self.source {
+            Some(slots) => &owned & slots,
+            None => owned,
+        }
+    }
+
+    /// Returns whether any key of `db` may be selected.
+    pub(super) fn selects_database(&self, db: u8) -> bool {
+        !self.hash_slots_in(db).is_empty()
     }
 
     pub(super) fn selects_all(&self) -> bool {
-        self.0.is_none()
+        self.source.is_none() && self.shard.is_none()
     }
 
     pub(super) fn selects_none(&self) -> bool {
-        self.0.as_ref().is_some_and(|slots| slots.is_empty())
+        !(0..=u8::MAX).any(|db| self.selects_database(db))
     }
 
-    /// Returns whether any of `slots` is selected.
+    /// Returns whether any key of a primary with these hash `slots` may be selected.
     pub(super) fn overlaps(&self, slots: &[SlotRange]) -> bool {
         !self.intersection(&SlotFilter::of(slots)).selects_none()
     }
 
     /// Returns a filter for the keys that both filters select.
     pub(super) fn intersection(&self, other: &SlotFilter) -> SlotFilter {
-        SlotFilter(match (&self.0, &other.0) {
+        let common = |one: &Option<Arc<Slots>>, other: &Option<Arc<Slots>>| match (one, other) {
             (Some(one), Some(other)) => Some(Arc::new(&**one & &**other)),
             (one, other) => one.as_ref().or(other.as_ref()).cloned(),
-        })
+        };
+        SlotFilter {
+            source: common(&self.source, &other.source),
+            shard: common(&self.shard, &other.shard),
+        }
     }
 }
 
@@ -188,6 +232,26 @@ mod tests {
             "a :7000@17000 myself,master - 0 0 1 connected 0-4 6-99",
         ];
         assert_eq!(parse(&lines).unwrap(), ["seed:7000 2", "[fd00::2]:7001 2"]);
+    }
+
+    #[test]
+    fn filter_divides_other_databases_by_slot_at_the_source_but_not_at_shards() {
+        // The slot of `bar` is 5061, and that of `foo` is 12182.
+        let [lower, upper] = [0, 1].map(|index| SlotRange::even_part(index, 2));
+        let shard = SlotFilter::of_shard(&(&Slots::from_iter([lower]) | &Slots::of_database(3)));
+        let selected = |filter: &SlotFilter, db: u64| {
+            ["bar", "foo"].map(|key| filter.selects(db, key.as_bytes()))
+        };
+        assert_eq!(selected(&shard, 0), [true, false]);
+        assert_eq!(selected(&shard, 3), [true, true]);
+        assert_eq!(selected(&shard, 4), [false, false]);
+        assert_eq!(selected(&shard, 70_000), [true, false]);
+
+        let both = shard.intersection(&SlotFilter::of(&[upper]));
+        assert_eq!(selected(&both, 3), [false, true]);
+        assert_eq!([0, 3, 4].map(|db| both.selects_database(db)), [false, true, false]);
+        assert!(!both.selects_none());
+        assert!(!SlotFilter::of_shard(&Slots::from_iter([lower])).overlaps(&[upper]));
     }
 
     #[test]

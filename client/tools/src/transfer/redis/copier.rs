@@ -8,7 +8,7 @@
 //! 4. Handle the keys that only the cluster has, and complete the journal.
 
 use client_core::api::cluster::Cluster;
-use model::shards::SlotRange;
+use model::shards::Slots;
 
 use super::check::{Forecast, Survey};
 use super::client_changes::{Findings, examine};
@@ -21,8 +21,9 @@ use super::origin::Origin;
 use super::report::{CHANGED_MEANWHILE, CopyError, Report};
 use super::snapshot::RdbFile;
 use super::source::Source;
-use super::target::{Target, TargetLimits};
+use super::target::{Target, TargetLimits, if_supported};
 use crate::transfer::assemble::{ItemSender, Purpose};
+use crate::transfer::shards::read_layout;
 use crate::transfer::support::has_transactions;
 
 /// Copies a source into one or more clusters, or predicts the result.
@@ -43,7 +44,7 @@ impl Copier {
     #[doc(hidden)]
     pub fn for_shards<'a>(
         mut from: Origin,
-        shards: impl IntoIterator<Item = (&'a Cluster, Option<&'a [SlotRange]>)>,
+        shards: impl IntoIterator<Item = (&'a Cluster, Option<&'a Slots>)>,
         mut options: CopyOptions,
     ) -> Self {
         if options.keep || !from.has_all_keys() {
@@ -54,9 +55,10 @@ impl Copier {
             Origin::File(file) => file.skips_unsupported = options.skip_unsupported,
             Origin::Memcached { .. } => {}
         }
-        let shards = shards.into_iter();
-        let destinations =
-            shards.map(|(to, slots)| (to.clone(), slots.map_or_default(SlotFilter::of)));
+        let destinations = shards.into_iter().map(|(to, slots)| match slots {
+            Some(slots) => (to.pinned(), SlotFilter::of_shard(slots)),
+            None => (to.clone(), SlotFilter::default()),
+        });
         Copier { from, destinations: destinations.collect(), options }
     }
 
@@ -177,6 +179,16 @@ impl Copier {
         let mut journals = Vec::new();
         for (cluster, filter) in self.destinations.iter().cloned() {
             let has_transactions = !self.from.is_cache() || has_transactions(&cluster).await?;
+            // Each shard has its own journal and cas tokens, so it needs its own destination. A user
+            // who may not read the layout gets no journal either.
+            if has_transactions
+                && !cluster.is_pinned()
+                && if_supported(read_layout(&cluster).await)?.flatten().is_some()
+            {
+                let why = "the cluster is a shard, and the other shards were not found: check \
+                           `store status`, and copy with `store migrate`";
+                return Err(CopyError::Unfit(why.to_owned()));
+            }
             let limit = match self.from.is_cache() {
                 true => TargetLimits { string_bytes: usize::MAX, last_db: 0 },
                 false => TargetLimits::of(&cluster).await?,

@@ -243,7 +243,7 @@ impl Sweeper {
             let removal = Transaction::in_database(db)
                 .when(unchanged.filter(|_| !self.overwrites))
                 .then(part.iter().map(|(key, ..)| Op::delete(key)));
-            let is_met = to.for_bulk_transfer().transact(&removal).await?.is_met;
+            let is_met = to.transact(&removal).await?.is_met;
             if !is_met && part.len() > 1 {
                 parts.extend(part.chunks(part.len().div_ceil(2)));
                 continue;

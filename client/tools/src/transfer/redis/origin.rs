@@ -15,6 +15,7 @@ use crate::transfer::read::{Which, read};
 use crate::transfer::record::{Contents, ExtendedItem};
 use crate::transfer::rule::WriteRule;
 use crate::transfer::write::write_by_rule;
+use crate::transfer::written::Written;
 
 /// The source of a copy.
 #[derive(Debug)]
@@ -77,11 +78,15 @@ impl Origin {
         let (server, which) = match self {
             Origin::Redis(source) => return Ok(source.read(to, out).await?),
             Origin::File(file) => return file.read(to, out).await,
+            Origin::Memcached { .. } if !to.filter.selects_database(0) => {
+                return Ok(Extras::default());
+            }
             Origin::Memcached { server, which, .. } => (server, which.clone()),
         };
         let (entries, mut batches) = channel();
         let converting = async move {
-            while let Some(batch) = batches.recv().await.filter(|_| out.is_open()) {
+            while let Some(mut batch) = batches.recv().await.filter(|_| out.is_open()) {
+                batch.retain(|entry| to.filter.selects(0, &entry.key));
                 for mut head in batch.into_iter().map(ExtendedItem::from) {
                     let value = std::mem::replace(&mut head.contents, Contents::String(Vec::new()));
                     let mut item = ItemBuilder::new(value.item_type(), out.purpose);
@@ -111,12 +116,16 @@ impl Origin {
         let (server, which) = match self {
             Origin::Redis(source) => return source.store(to, rule, note, progress).await,
             Origin::File(file) => return file.store(to, rule, note, progress).await,
+            Origin::Memcached { .. } if !to.filter.selects_database(0) => {
+                return Ok(Report::new(Written::default(), 0, Left::default()));
+            }
             Origin::Memcached { server, which, .. } => (server, which.clone()),
         };
         let (entries, mut batches) = channel();
         let (out, noted) = channel();
         let noting = async move {
-            while let Some(batch) = batches.recv().await {
+            while let Some(mut batch) = batches.recv().await {
+                batch.retain(|entry| to.filter.selects(0, &entry.key));
                 batch.iter().for_each(|entry| note(&ExtendedItem::new(0, entry.key.clone())));
                 if out.send(batch).await.is_err() {
                     break;

@@ -200,6 +200,9 @@ impl Reader {
                 self.skipped.in_other_databases += keys.clamp(1, u32::MAX.into());
                 continue;
             }
+            if !self.filter.selects_database(db) {
+                continue;
+            }
             // Send `SELECT` only when needed, because a Redis Cluster node may refuse it.
             if db != self.db {
                 let reply = self.link.request(&[b"SELECT", db.to_string().as_bytes()], 0).await?;
@@ -215,7 +218,7 @@ impl Reader {
                     .request(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT], MAX_PAGE_BYTES)
                     .await?;
                 let (next, mut keys) = parse_scan_reply(reply, "SCAN")?;
-                keys.retain(|key| self.filter.selects(key) && !self.ignored.contains(db, key));
+                keys.retain(|key| self.filter.selects(db, key) && !self.ignored.contains(db, key));
                 self.copy(keys, out).await?;
                 if next == b"0" {
                     break;

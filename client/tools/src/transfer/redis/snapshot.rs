@@ -229,13 +229,14 @@ impl Loader {
         let runtime = Handle::current();
         let mut script_bytes = 0;
         let mut dropped_scripts = 0;
+        let needs_keys = !self.filter.selects_none();
         while let Some(section) = sections.next()?.filter(|_| out.is_open()) {
             match section {
                 // The libraries precede the keys, so nothing else is needed from the snapshot.
-                Section::Key(_) if self.filter.selects_none() => break,
+                Section::Key(_) if !needs_keys => break,
                 Section::Key(key) if self.only_db.is_some_and(|db| key.db != u64::from(db)) => {}
                 Section::Key(key)
-                    if key.name.as_ref().is_some_and(|it| !self.filter.selects(it)) => {}
+                    if key.name.as_ref().is_some_and(|it| !self.filter.selects(key.db, it)) => {}
                 Section::Key(key) => {
                     if let Some(item) = self.item(key, &mut sections, &mut rest, out.purpose)? {
                         runtime.block_on(out.put(item));

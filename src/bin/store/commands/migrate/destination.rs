@@ -1,10 +1,10 @@
 //! The clusters that `store migrate` copies into: a single one, or each shard of a deployment.
 
 use client::Options;
-use cluster::shards::ShardState;
+use cluster::shards::{ShardState, ShardStatus};
 use host::operator::{Cluster, access};
 use host::output::{CommandResult, Failure};
-use model::shards::{ShardId, SlotRange};
+use model::shards::{ShardId, SlotRange, Slots};
 
 use super::DEADLINE;
 use crate::command_line::MigrateArgs;
@@ -12,14 +12,15 @@ use crate::command_line::MigrateArgs;
 /// One cluster to copy into.
 pub(super) struct Destination {
     pub(super) client: client::Cluster,
-    /// The shard's number and the hash slots that it owns, or `None` if the cluster is not a shard.
-    pub(super) shard: Option<(ShardId, Vec<SlotRange>)>,
+    /// The shard's number and the slots of the keys that it owns in all databases, or `None` if the
+    /// cluster is not a shard.
+    pub(super) shard: Option<(ShardId, Slots)>,
 }
 
 impl Destination {
     /// Returns the slots whose keys belong here, or `None` if all keys do.
-    pub(super) fn slots(&self) -> Option<&[SlotRange]> {
-        self.shard.as_ref().map(|(_, slots)| &slots[..])
+    pub(super) fn slots(&self) -> Option<&Slots> {
+        self.shard.as_ref().map(|(_, slots)| slots)
     }
 }
 
@@ -37,18 +38,18 @@ pub(super) fn all(args: &MigrateArgs) -> CommandResult<Vec<Destination>> {
     let options = Options { deadline: DEADLINE, access: access::access(), ..Options::default() };
 
     // A user with restricted permissions may be unable to read the status, so treat a failure as an
-    // unsharded cluster. If the cluster is in fact a shard, it rejects the keys of other shards,
-    // and the copy fails instead of misplacing them.
+    // unsharded cluster. If the cluster is in fact a shard, it forwards the keys of other shards.
     let shards = cluster.status().map_or_default(|status| status.shards);
     if shards.is_empty() {
         return Ok(vec![Destination { client: client::Cluster::new(lbs, options), shard: None }]);
     }
+    let is_upgraded = shards.iter().any(|shard| !shard.databases.is_empty());
     // Accept a shard without a leader, because the client retries until its deadline and an
     // election may finish by then.
     let destinations = shards.into_iter().map(|shard| match shard.state {
         ShardState::Serving | ShardState::NoLeader => Ok(Destination {
-            client: client::Cluster::new(shard.hosts, options.clone()).for_bulk_transfer(),
-            shard: Some((shard.id, shard.slots)),
+            shard: Some((shard.id, slots_of(&shard, is_upgraded))),
+            client: client::Cluster::new(shard.hosts, options.clone()),
         }),
         state => Err(Failure::unreachable(format!(
             "shard {} is not serving ({}), so nothing was copied: see `store status`",
@@ -56,21 +57,37 @@ pub(super) fn all(args: &MigrateArgs) -> CommandResult<Vec<Destination>> {
             state.name()
         ))),
     });
-    destinations.collect()
+    let destinations = destinations.collect::<CommandResult<Vec<_>>>()?;
+
+    // The shards report their slots at different times, so a moving slot may be in no report.
+    let missing = destinations
+        .iter()
+        .filter_map(Destination::slots)
+        .fold(Slots::all(), |rest, own| &rest - own);
+    if !missing.is_empty() {
+        return Err(Failure::unreachable(format!(
+            "no shard reports {}, so nothing was copied: try again once `store status` shows no \
+             move",
+            missing.describe()
+        )));
+    }
+    Ok(destinations)
+}
+
+/// Returns the slots of the keys that are copied into `shard`.
+///
+/// Unless the deployment `is_upgraded` from release 1.1.0, no shard owns the databases from 1 on. One
+/// shard gets them nevertheless, so that the copy reports their keys as impossible to store.
+fn slots_of(shard: &ShardStatus, is_upgraded: bool) -> Slots {
+    let hashed = Slots::from_iter(shard.slots.iter().copied());
+    if !is_upgraded && hashed.contains(0) {
+        return &hashed | &Slots::from_iter([SlotRange::DATABASES]);
+    }
+    let databases = shard.databases.iter().flat_map(|range| range.first..=range.last);
+    databases.fold(hashed, |all, db| &all | &Slots::of_database(db))
 }
 
 /// Returns a client for each of the `destinations`.
 pub(super) fn clients(destinations: &[Destination]) -> Vec<client::Cluster> {
     destinations.iter().map(|destination| destination.client.clone()).collect()
-}
-
-/// Returns a client for the destination, which must not be a sharded deployment.
-pub(super) fn unsharded(args: &MigrateArgs) -> CommandResult<client::Cluster> {
-    let only = all(args)?.pop().filter(|destination| destination.shard.is_none());
-    only.map(|destination| destination.client).ok_or_else(|| {
-        Failure::usage(
-            "shards serve no memcached clients, so they can be filled only from Redis or from a \
-             file: copy the memcached into a cluster without shards",
-        )
-    })
 }

@@ -26,7 +26,6 @@ use host::operator::query::block_on;
 use host::output::{CommandResult, Failure, complain};
 
 use crate::command_line::{MigrateArgs, Source};
-use destination::Destination;
 
 /// The request deadline. It is long enough that a failover only delays the migration.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -58,7 +57,7 @@ pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
 
     // The remaining case is a one-time copy from memcached.
     let keys = args.keys_from.as_deref().map(read_keys).transpose()?;
-    let to = [Destination { client: destination::unsharded(args)?, shard: None }];
+    let to = destination::all(args)?;
     let options = Options { deadline: DEADLINE, access: source, ..Options::default() };
     let from = client::Cluster::with_servers(memcached.addresses.clone(), options);
     block_on(async {

@@ -167,19 +167,17 @@ impl Applier<'_> {
     async fn delete_keys(&self, databases: RangeInclusive<u8>) -> Result<(), CopyError> {
         for to in &self.shared.destinations {
             let slots = self.feed.slots.intersection(&to.slots);
-            if slots.selects_none() {
-                continue;
-            }
-            if slots == to.slots {
-                let flush = databases.clone().map(|db| (db, vec![b"flushdb".to_vec()])).collect();
-                self.run_at(to, &[flush]).await?;
-                continue;
-            }
-            for db in databases.clone() {
+            let (entire, partial): (Vec<_>, Vec<_>) = databases
+                .clone()
+                .filter(|db| slots.selects_database(*db))
+                .partition(|db| slots.hash_slots_in(*db) == to.slots.hash_slots_in(*db));
+            let flush = entire.into_iter().map(|db| (db, vec![b"flushdb".to_vec()])).collect();
+            self.run_at(to, &[flush]).await?;
+            for db in partial {
                 let mut scan = KeyScan::new(&to.cluster, db);
                 let mut batch = Batch::new();
                 while let Some(mut keys) = scan.next().await? {
-                    keys.retain(|key| slots.selects(key));
+                    keys.retain(|key| slots.selects(db, key));
                     for key in keys {
                         let bytes = key.len();
                         let unit = vec![(db, vec![b"unlink".to_vec(), key])];
@@ -241,14 +239,12 @@ impl Applier<'_> {
     /// Runs each command of `units` at the destinations that it concerns.
     async fn run_everywhere(&self, units: Vec<Unit>) -> Result<(), CopyError> {
         let all = &self.shared.destinations;
-        let owner = |key: &[u8]| {
-            all.iter().position(|to| to.slots.selects(key)).expect("each slot has a destination")
-        };
+        let filters = Vec::from_iter(all.iter().map(|to| &to.slots));
         let mut shares = vec![Vec::<Unit>::new(); all.len()];
         for unit in units {
             let mut parts = vec![Unit::new(); all.len()];
             for (db, args) in unit {
-                for (to, args) in divide(args, all.len(), owner).map_err(CopyError::Unfit)? {
+                for (to, args) in divide(db, args, &filters).map_err(CopyError::Unfit)? {
                     parts[to].push((db, args));
                 }
             }

@@ -7,14 +7,15 @@
 use std::time::Duration;
 
 use client_core::api::cluster::Cluster;
-use client_core::api::transaction::{Op, Reply, Transaction, TransactionError};
+use client_core::api::transaction::{Op, Transaction, TransactionError};
 use futures_util::future::try_join_all;
-use model::commands::{GET_LAYOUT, RELEASE_EXPIRIES};
-use model::shards::{Layout, SLOTS, ShardId, Slots, Stage};
+use model::commands::RELEASE_EXPIRIES;
+use model::shards::{Layout, ShardId, SlotRange, Slots, Stage};
 use tokio::time::sleep;
 
 use crate::transfer::redis::report::CopyError;
 use crate::transfer::redis::target::if_supported;
+use crate::transfer::shards::read_layout;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -38,13 +39,14 @@ impl Shard {
         } else if !layout.moves.is_idle() {
             return Err(moving_slots(id));
         }
+        let mut slots = layout.held_slots();
+        // Until the upgrade is complete, no shard owns the other databases. One of them must read
+        // their keys nevertheless, to report that they cannot be copied.
+        if !layout.forwards() && slots.contains(0) {
+            slots = &slots | &Slots::from_iter([SlotRange::DATABASES]);
+        }
         let generation = layout.own_member().generation;
-        Ok(Shard {
-            id,
-            slots: layout.held_slots(),
-            generation,
-            moved_at_ms: layout.moves.moved_at_ms,
-        })
+        Ok(Shard { id, slots, generation, moved_at_ms: layout.moves.moved_at_ms })
     }
 }
 
@@ -68,23 +70,32 @@ impl Deployment {
                 }
                 read => read?,
             };
-            members.push((cluster.clone(), layout.as_ref().map(Shard::of).transpose()?));
+            members.push(match layout {
+                Some(layout) => (cluster.pinned(), Some(Shard::of(&layout)?)),
+                None => (cluster.clone(), None),
+            });
         }
         let shards = || members.iter().filter_map(|(_, shard)| shard.as_ref());
-        let covered = shards().fold(Slots::default(), |all, shard| &all | &shard.slots).count();
+        let covered = shards().fold(Slots::default(), |all, shard| &all | &shard.slots);
         let owned: usize = shards().map(|shard| shard.slots.count()).sum();
+        let missing = &Slots::all() - &covered;
         let is_complete =
-            shards().count() == members.len() && [covered, owned] == [usize::from(SLOTS); 2];
+            shards().count() == members.len() && missing.is_empty() && owned == covered.count();
         if !is_complete && !matches!(members[..], [(_, None)]) {
+            let flaw = match missing.is_empty() {
+                true => "do not form one deployment".to_owned(),
+                false => format!("lack {}", missing.describe()),
+            };
             return Err(CopyError::Unfit(format!(
-                "the shards that were found serve {covered} of {SLOTS} slots: see `store status`, \
-                 and log in as a user with all permissions"
+                "the shards that were found {flaw}: see `store status`, and log in as a user with \
+                 all permissions"
             )));
         }
         Ok(Deployment { members })
     }
 
-    /// Iterates over the clusters. Each comes with its shard, unless it is unsharded.
+    /// Iterates over the clusters. Each comes with its shard and is pinned to it, unless it is
+    /// unsharded.
     pub(super) fn members(&self) -> impl Iterator<Item = (&Cluster, Option<&Shard>)> {
         self.members.iter().map(|(cluster, shard)| (cluster, shard.as_ref()))
     }
@@ -139,20 +150,6 @@ async fn check_shard(cluster: &Cluster, before: Option<&Shard>) -> Result<(), Co
         Some(now) if now.generation == before.generation => Err(moving_slots(before.id)),
         _ => Err(CopyError::Unfit(format!("shard {} was restored or replaced", before.id))),
     }
-}
-
-/// Returns the cluster's layout, or `None` if it is not a shard.
-async fn read_layout(cluster: &Cluster) -> Result<Option<Layout>, TransactionError> {
-    let Reply::Array(parts) = cluster.command([GET_LAYOUT]).await? else {
-        return Err(TransactionError::misfit());
-    };
-    let Some(Reply::Bytes(json)) = parts.first() else { return Err(TransactionError::misfit()) };
-    if json.is_empty() {
-        return Ok(None);
-    }
-    let layout: Layout =
-        String::from_utf8_lossy(json).parse().map_err(|_| TransactionError::misfit())?;
-    Ok(Some(layout).filter(|layout| layout.stage != Stage::Proposed))
 }
 
 fn moving_slots(shard: ShardId) -> CopyError {

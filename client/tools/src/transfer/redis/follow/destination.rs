@@ -7,7 +7,6 @@ use std::sync::Mutex;
 use base::os::sync::locked;
 use client_core::api::cluster::Cluster;
 use client_core::api::transaction::{Done, Op, Transaction, TransactionError};
-use model::commands::SPAN_SLOTS;
 use model::shards::ShardId;
 
 use super::deployment::Shard;
@@ -20,6 +19,7 @@ use crate::transfer::rule::WriteRule;
 
 #[derive(Debug)]
 pub(super) struct Destination {
+    /// A client that is pinned to the shard, if the destination is one.
     pub(super) cluster: Cluster,
     pub(super) shard: Option<ShardId>,
     pub(super) slots: SlotFilter,
@@ -37,9 +37,9 @@ impl Destination {
         databases: RangeInclusive<u8>,
     ) -> Destination {
         Destination {
-            cluster: cluster.for_bulk_transfer(),
+            cluster: cluster.clone(),
             shard: shard.map(|shard| shard.id),
-            slots: shard.map_or_default(|shard| SlotFilter::of(shard.slots.ranges())),
+            slots: shard.map_or_default(|shard| SlotFilter::of_shard(&shard.slots)),
             hold: Hold::new(cluster, databases.clone()),
             databases,
             journal: Mutex::default(),
@@ -77,22 +77,23 @@ impl Destination {
     /// Runs `writes` as part of the copy, unless the hold has been lost. On a shard, they may use
     /// keys of any of its slots.
     pub(super) async fn write(&self, writes: Transaction) -> Result<Done, TransactionError> {
-        let span = self.shard.map(|_| Op::command([SPAN_SLOTS]));
-        let all = writes.then(span).then(self.hold.renewal()).then(self.write_rule().stamp());
+        let all = writes.then(self.hold.renewal()).then(self.write_rule().stamp());
         self.cluster.transact(&all).await
     }
 
-    /// Runs `command` in each followed database, and returns each database with the number in its
-    /// reply.
+    /// Runs `command` in each followed database of which the destination has any part, and returns
+    /// each database with the number in its reply.
     pub(super) async fn run_in_each_database(
         &self,
         command: &str,
     ) -> Result<Vec<(u8, u64)>, TransactionError> {
-        let all = self.databases.clone().flat_map(|db| [select(db), Op::command([command])]);
+        let own =
+            Vec::from_iter(self.databases.clone().filter(|db| self.slots.selects_database(*db)));
+        let all = own.iter().flat_map(|db| [select(*db), Op::command([command])]);
         let transaction = Transaction::new().then(all).then(self.hold.renewal());
         let done = self.cluster.transact(&transaction).await?;
         let numbers =
             done.results.as_chunks::<2>().0.iter().map(|pair| pair[1].number().unwrap_or(0));
-        Ok(self.databases.clone().zip(numbers.map(i64::unsigned_abs)).collect())
+        Ok(own.into_iter().zip(numbers.map(i64::unsigned_abs)).collect())
     }
 }

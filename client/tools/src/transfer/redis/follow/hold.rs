@@ -135,7 +135,8 @@ pub async fn repair(cluster: &Cluster) -> Result<(), CopyError> {
 pub async fn repair_shards(clusters: &[Cluster]) -> Result<(), CopyError> {
     let deployment = Deployment::read(clusters).await?;
     deployment.check_permissions().await?;
-    join_all(clusters.iter().map(repair_cluster)).await.into_iter().collect::<Result<(), _>>()?;
+    let repairs = deployment.members().map(|(cluster, _)| repair_cluster(cluster));
+    join_all(repairs).await.into_iter().collect::<Result<(), _>>()?;
     deployment.check_unchanged().await
 }
 

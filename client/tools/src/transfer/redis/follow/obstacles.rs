@@ -72,16 +72,16 @@ async fn obstacles_at_destination(
     to: &Destination,
     is_permitted: Result<(), TransactionError>,
 ) -> Result<Vec<String>, CopyError> {
-    if let Some(db @ 1..) = shared.only_db.filter(|_| to.shard.is_some()) {
+    if let Some(db @ 1..) =
+        shared.only_db.filter(|_| to.shard.is_some() && shared.limit.last_db == 0)
+    {
         return Ok(vec![format!(
-            "shards have only database 0, so database {db} cannot be followed"
+            "these shards have only database 0, so database {db} cannot be followed: finish their \
+             upgrade"
         )]);
     }
     let name = to.name();
-    let or_else = |what| match to.shard {
-        Some(_) => String::new(),
-        None => format!(", or follow {what} database alone, as in redis://HOST/3"),
-    };
+    let or_else = |what| format!(", or follow {what} database alone, as in redis://HOST/3");
     let sizes = to.run_in_each_database("dbsize").await;
     let why = match sizes.as_ref().map(|all| all.iter().find(|size| size.1 > 0)) {
         Ok(Some((db, items))) => Some(format!(

@@ -262,7 +262,7 @@ impl Replica<'_> {
             if !self.feed.slots.selects_all()
                 && commands
                     .iter()
-                    .any(|(_, args)| keys_of(args).any(|it| !self.feed.slots.selects(it)))
+                    .any(|(db, args)| keys_of(args).any(|it| !self.feed.slots.selects(*db, it)))
             {
                 return Err(resharded(&self.feed.primary()));
             }

@@ -1,8 +1,11 @@
 //! Decides what a replicated command means if the source or the destination has several parts.
 
-use model::commands::Spec;
+use std::convert::Infallible;
+
+use model::commands::{Place, Spec};
 
 use super::backlog::OwnedArgs;
+use crate::transfer::redis::cluster::SlotFilter;
 use crate::transfer::redis::report::escape_truncated;
 
 /// The effect that a primary's command has on the data of its whole Redis Cluster.
@@ -48,20 +51,58 @@ pub(super) fn keys_of(args: &OwnedArgs) -> impl Iterator<Item = &[u8]> {
     Spec::of(words.clone()).map(|spec| spec.keys_of(words)).into_iter().flatten()
 }
 
-/// Divides a command among `count` destinations, where `owner` returns the index of a key's
-/// destination. A command without keys goes to all of them.
+/// Returns the databases that a command in `db` needs on one shard, as `SWAPDB` and `MOVE` do.
+fn databases_joined_by(db: u8, args: &OwnedArgs) -> Vec<u8> {
+    let words = args.iter().map(Vec::as_slice);
+    let Some(spec) = Spec::of(words.clone()) else { return Vec::new() };
+    let mut joined = Vec::new();
+    let Ok(()) = spec.try_places(db.into(), words, |place| {
+        if let Place::Database(other) = place {
+            joined.extend(u8::try_from(other));
+        }
+        Ok::<_, Infallible>(())
+    });
+    if !joined.is_empty() && keys_of(args).next().is_some() {
+        joined.insert(0, db);
+    }
+    joined
+}
+
+/// Divides a command in the database `db` among the destinations that have these `filters`, and
+/// returns the parts with the indexes of their destinations. `FLUSHDB` goes to the owners of its
+/// database, and other commands without keys or databases go to all destinations.
 ///
-/// Returns an error message if the command makes a key of one shard depend on a key of another.
+/// Returns an error message if the command makes the data of one shard depend on those of another.
 pub(super) fn divide(
+    db: u8,
     args: OwnedArgs,
-    count: usize,
-    owner: impl Fn(&[u8]) -> usize,
+    filters: &[&SlotFilter],
 ) -> Result<Vec<(usize, OwnedArgs)>, String> {
+    let count = filters.len();
     if count == 1 {
         return Ok(vec![(0, args)]);
     }
+    let owners = |databases: &[u8]| {
+        let has_any = |to: &usize| databases.iter().any(|db| filters[*to].selects_database(*db));
+        Vec::from_iter((0..count).filter(has_any))
+    };
+    let joined = databases_joined_by(db, &args);
+    if let [one, .., other] = joined[..] {
+        let [to] = owners(&joined)[..] else {
+            let name = escape_truncated(&args[0].to_ascii_uppercase());
+            return Err(format!(
+                "the Redis has run {name} on the databases {one} and {other}, which are not whole \
+                 and on one shard: see `store status`, and `store shards move --database`"
+            ));
+        };
+        return Ok(vec![(to, args)]);
+    }
     let Some(first) = keys_of(&args).next() else {
-        return Ok((0..count).map(|to| (to, args.clone())).collect());
+        let all = if args[0] == b"flushdb" { owners(&[db]) } else { (0..count).collect() };
+        return Ok(all.into_iter().map(|to| (to, args.clone())).collect());
+    };
+    let owner = |key: &[u8]| {
+        filters.iter().position(|to| to.selects(db, key)).expect("each slot has a destination")
     };
     let to = owner(first);
     let Some(other) = keys_of(&args).find(|key| owner(key) != to) else {
@@ -89,15 +130,45 @@ pub(super) fn divide(
 
 #[cfg(test)]
 mod tests {
+    use model::shards::{SlotRange, Slots, slot_of};
+
     use super::*;
 
     fn args(line: &str) -> OwnedArgs {
         line.split(' ').map(Vec::from).collect()
     }
 
-    /// Divides a command among three shards, each of which owns the keys that begin with its index.
+    /// Divides a command among three shards. In database 0, the keys `0a` to `2c` belong to the shard
+    /// whose index they begin with. The second shard has the databases 1 and 2, and the third has 3.
+    fn divided_in(db: u8, line: &str) -> Result<Vec<(usize, OwnedArgs)>, String> {
+        let filters = [(0, &[][..]), (1, &[1, 2]), (2, &[3])].map(|(index, databases)| {
+            let slot = |letter| SlotRange::single(slot_of(format!("{index}{letter}").as_bytes()));
+            let hashed = Slots::from_iter(['a', 'b', 'c'].map(slot));
+            let add = |all: Slots, db: &u16| &all | &Slots::of_database(*db);
+            SlotFilter::of_shard(&databases.iter().fold(hashed, add))
+        });
+        divide(db, args(line), &filters.each_ref())
+    }
+
     fn divided(line: &str) -> Result<Vec<(usize, OwnedArgs)>, String> {
-        divide(args(line), 3, |key| usize::from(key[0] - b'0'))
+        divided_in(0, line)
+    }
+
+    #[test]
+    fn divide_sends_commands_in_whole_databases_to_their_owners() {
+        for (db, line, to) in [
+            (1, "rename 0a 2b", 1),
+            (3, "mset 0a x 1a y", 2),
+            (3, "flushdb", 2),
+            (0, "swapdb 1 2", 1),
+            (1, "move 0a 2", 1),
+            (2, "copy 0a 2b db 1", 1),
+        ] {
+            assert_eq!(divided_in(db, line), Ok(vec![(to, args(line))]), "{line}");
+        }
+        for (db, line) in [(0, "swapdb 2 3"), (0, "move 1a 1"), (1, "copy 0a 0b db 3")] {
+            assert!(divided_in(db, line).unwrap_err().contains("on one shard"), "{line}");
+        }
     }
 
     #[test]
