@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { connect } from "node:net";
 
-import { userOf } from "./keys.mjs";
+import { MARKUP, userOf } from "./keys.mjs";
 import { DESK, PHONE, checkLook, choose, open } from "./page.mjs";
 import { showsQueues } from "./queues.mjs";
 import { logIn } from "./session.mjs";
@@ -11,12 +11,14 @@ import { logIn } from "./session.mjs";
 /// The client port of each shard, and a hash tag whose slot it owns.
 const SHARDS = { 1: [5002, "{b}"], 2: [5012, "{c}"], 3: [5022, "{a}"] };
 
-/// Sends commands to a shard. `{}` in a command stands for the shard's hash tag.
+/// Sends commands to a shard, and returns the replies. `{}` in a command stands for the shard's hash tag.
 async function send(ip, shard, ...lines) {
   const [port, tag] = SHARDS[shard];
   const socket = connect(port, ip).setEncoding("latin1");
   socket.write(["PING", ...lines, "QUIT", ""].join("\r\n").replaceAll("{}", tag));
-  assert.doesNotMatch((await socket.toArray()).join(""), /^-/m);
+  const replies = (await socket.toArray()).join("");
+  assert.doesNotMatch(replies, /^-/m);
+  return replies;
 }
 
 const says = (page, selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
@@ -36,7 +38,7 @@ async function chooseShard(page, label) {
 async function checkTotals(opened, ip) {
   const { page } = opened;
   await says(page, "#stored b", /^63$/);
-  await says(page, "#shard-total", /16,384 served63/);
+  await says(page, "#shard-total", /0 is spread16,384 served63/);
   await says(page, "#voters", "3 of 3 live");
   await says(page, "#detail", "3 of 3 shards are serving.");
   await showsQueues(page, "longest-lists", "hidden key shard 1 1", "hidden key shard 2 2", "hidden key shard 3 3");
@@ -84,16 +86,68 @@ async function checkChoice(opened, ip) {
   await chooseShard(page, "All shards");
 }
 
-async function checkAdministrator(opened, ip) {
+/// The keys of all shards can be found, opened, changed, created and deleted.
+async function checkSpreadKeys(opened, ip) {
+  const { page } = opened;
+  const user = userOf(page);
+  await says(page, "#keys-outcome", /^63 keys$/);
+  await says(page, "#placement", "Database 0 is spread over shards 1, 2, 3. Its list does not update by itself");
+  for (const [, tag] of Object.values(SHARDS)) {
+    await user.open(`${tag}jobs`);
+    await says(page, "#element-rows", "job");
+    await user.open(`${tag}0`);
+    assert.equal(await user.value.inputValue(), "x");
+  }
+  await checkLook(opened);
+  await user.value.fill(MARKUP);
+  await user.click("Save");
+  await user.says("The value is saved.");
+  assert.ok((await send(ip, 3, "GET {}0")).includes(MARKUP));
+
+  await user.create(`{c}${MARKUP}`, "created");
+  await user.says("The key is created.");
+  assert.match(await send(ip, 2, `GET {}${MARKUP}`), /created/);
+  page.once("dialog", (dialog) => dialog.accept());
+  await user.click("Delete");
+  await user.says("The key is deleted.");
+  await says(page, "#keys-outcome", /^63 keys$/);
+
+  await user.search("{c}1", "11 keys");
+  await page.getByLabel("Search by").selectOption("pattern");
+  await user.search("*jobs", "3 keys");
+  await user.search("", "63 keys");
+}
+
+/// The list of a whole database updates by itself, also after the database has moved.
+async function checkWholeKeys(opened, store, ip) {
+  const { page } = opened;
+  const user = userOf(page);
+  await page.getByLabel("Database", { exact: true }).selectOption("3");
+  await says(page, "#placement", /^Database 3 is on shard 1\.$/);
+  await send(ip, 1, "SELECT 3", "SET before x");
+  await says(page, "#keys-outcome", /^1 key$/);
+  store("shards", "move", "--database", "3", "--to", "3");
+  await says(page, "#placement", /^Database 3 is on shard 3\.$/);
+  await send(ip, 2, "SELECT 3", "HSET after field value");
+  await user.open("after");
+  await says(page, "#element-rows", "fieldvalue");
+  await user.open("before");
+  await user.value.fill("changed");
+  await user.click("Save");
+  await user.says("The value is saved.");
+  assert.match(await send(ip, 3, "SELECT 3", "GET before", "FLUSHDB"), /changed/);
+  await says(page, "#keys-outcome", "Database 3 has no keys yet.");
+}
+
+async function checkAdministrator(opened, store, ip) {
   const { page } = opened;
   await logIn(opened);
-  await says(page, "#keys-view .notice", "only the keys of shard 1");
-  await says(page, "#keys-outcome", "11 keys in shard 1");
-  await userOf(page).open("{b}0");
-  await checkLook(opened);
+  await checkSpreadKeys(opened, ip);
+  await checkWholeKeys(opened, store, ip);
   await choose(page, "Admin");
   await says(page, "#admin-view .notice", "only shard 1");
   await choose(page, "Overview");
+  await says(page, "#shard-rows tr:last-child .databases", /^0 \(part\), 3$/);
   await showsQueues(page, "longest-lists", "{b}jobs shard 1 1", "{c}jobs shard 2 2", "{a}jobs shard 3 3");
   await choose(page, "Traffic");
   await send(ip, 3, ...Array(2000).fill("GET {}0"));
@@ -161,7 +215,7 @@ export async function checkShards(browser, { store, ip, url }) {
   }
   const opened = await open(browser, url, DESK);
   await checkTotals(opened, ip);
-  await checkAdministrator(opened, ip);
+  await checkAdministrator(opened, store, ip);
   await opened.page.setViewportSize(PHONE);
   await checkEvents(opened, store, ip);
   assert.deepEqual(opened.faults, []);

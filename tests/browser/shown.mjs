@@ -43,6 +43,24 @@ async function checkTotals({ page }) {
   ]);
 }
 
+/// Whole databases do not count as hash slots, also while they move.
+async function checkDatabases({ page }) {
+  assert.deepEqual(await read(page, STATES.sharded, "#shards .databases"), [
+    ["0 (part), 1–2, 4–255", "0 (part), 3moving database 3 to shard 1 (0%)", "0 (part)", "0 is spread"],
+  ]);
+  assert.deepEqual(await read(page, STATES.grown, "#shards .databases", "#shards .slots", "#placement"), [
+    ["0–2, 4–255moving databases 0–2 to shard 3 (40%)", "3", "none", "0 is whole"],
+    ["0–16383", "none", "none", "16,384 served"],
+    ["Database 0 is on shard 1, and is moving to shard 3."],
+  ]);
+
+  // The shards of release 1.1.0 have no whole databases.
+  const old = structuredClone(STATES.sharded);
+  for (const shard of old.status.shards) shard.databases = [];
+  const notice = "#upgrading:not([hidden]) b";
+  assert.deepEqual([await read(page, old, notice), await read(page, STATES.sharded, notice)], [[["shard 1"]], [[]]]);
+}
+
 /// A stuck queue comes before a longer one, and so does a stream whose group is behind.
 async function checkStuck({ page }) {
   assert.deepEqual(await read(page, STATES.well, "#queues th div", "#queues [data-state=warning] > *"), [
@@ -113,6 +131,7 @@ export async function checkStates(browser, url) {
       await checkFindings(opened);
       await checkStuck(opened);
       await checkTotals(opened);
+      await checkDatabases(opened);
       await opened.page.reload();
       await opened.page.locator("#health[data-state]").waitFor();
       await read(opened.page, STATES.well);

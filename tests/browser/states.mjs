@@ -125,16 +125,29 @@ export const STATES = {
   sharded: state((update) => {
     const scattered = Array.from({ length: 4096 }, (_, place) => ({ first: 2 * place, last: 2 * place }));
     const usage = { keys: 120_400, memory_bytes: 41 * MIB, limit_bytes: 64 * MIB, reads_per_second: 4500, writes_per_second: 1200 };
-    const shard = (id, slots, more) => ({ id, is_own: id === 1, state: "serving", slots, moves: {}, hosts: [`10.0.${id}.9:5002`], usage, ...more });
+    const shard = (id, slots, more) => ({ id, is_own: id === 1, state: "serving", slots, databases: [], moves: {}, hosts: [`10.0.${id}.9:5002`], usage, ...more });
     update.status.shards = [
-      shard(1, scattered, { moves: { transfers: [{ to: 2, slots: scattered.slice(0, 9) }], progress: { percent: 40 } } }),
-      shard(2, [{ first: 8192, last: 12_287 }]),
+      shard(1, scattered, { databases: [{ first: 1, last: 2 }, { first: 4, last: 255 }], moves: { transfers: [{ to: 2, slots: scattered.slice(0, 9) }], progress: { percent: 40 } } }),
+      shard(2, [{ first: 8192, last: 12_287 }], {
+        databases: [{ first: 3, last: 3 }], moves: { transfers: [{ to: 1, slots: [{ first: 16_387, last: 16_387 }] }] },
+      }),
       shard(3, [{ first: 12_288, last: 16_383 }], { state: "unreachable", usage: null }),
     ];
     const { status, backups } = update;
     update.chosen = [{ id: 1, status, backups }, { id: 2, status, backups: { ...backups, last_ms: NOW - 3_000_000 } }];
     update.findings.push(finding("critical", "shard-down", null, "this load balancer cannot reach any load balancer of shard 3",
       "`store status --lb 10.0.3.9:5002` shows that shard"));
+  }),
+  grown: state((update) => {
+    const slots = [{ first: 0, last: 16_383 }];
+    const shard = (id, more) => ({ id, is_own: id === 1, state: "serving", slots: [], databases: [], moves: {}, hosts: [`10.0.${id}.9:5002`], usage: null, ...more });
+    const transfers = [{ to: 3, slots: [...slots, { first: 16_385, last: 16_386 }] }];
+    update.status.shards = [
+      shard(1, { slots, databases: [{ first: 0, last: 2 }, { first: 4, last: 255 }], moves: { transfers, progress: { percent: 40 } } }),
+      shard(2, { databases: [{ first: 3, last: 3 }] }),
+      shard(3),
+    ];
+    update.chosen = [1, 2, 3].map((id) => ({ id, status: update.status, backups: update.backups }));
   }),
   hostile: state((update, servers) => {
     const client = "[2001:db8:85a3:8d3:1319:8a2e:370:7348]:17001";

@@ -30,7 +30,7 @@ function placementCells(shard) {
   const moving = movingFrom(shard);
   /** @param {string} what */
   const note = (what) => element("small", { class: "soft" }, `moving ${what} to shard ${transfers?.[0].to} (${progress?.percent ?? 0}%)`);
-  const owned = [...(isSpread(0) && slots.length ? ["part of 0"] : []), ...listRanges(databases)];
+  const owned = [...(isSpread(0) && slots.length ? ["0 (part)"] : []), ...listRanges(databases)];
   const leaving = `database${sizeOf(moving.databases) === 1 ? "" : "s"} ${listRanges(moving.databases).join(", ")}`;
   return [
     element("td", { class: "databases", "data-label": "Databases" }, owned.join(", ") || "none", ...(moving.databases.length ? [note(leaving)] : [])),

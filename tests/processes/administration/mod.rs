@@ -16,16 +16,16 @@ use support::ports::free_port;
 use support::process::Said;
 use support::{Running, eventually, has, wait_for_log};
 
-const TOKEN: &str = "0123456789abcdef";
+pub(crate) const TOKEN: &str = "0123456789abcdef";
 
 /// A node's HTTP port, and the token that is sent there.
-struct Admin<'a> {
-    at: SocketAddr,
-    token: &'a str,
+pub(crate) struct Admin<'a> {
+    pub(crate) at: SocketAddr,
+    pub(crate) token: &'a str,
 }
 
 impl Admin<'_> {
-    fn post(&self, path: &str, line: &str) -> Answer {
+    pub(crate) fn post(&self, path: &str, line: &str) -> Answer {
         self.post_with(path, line, "")
     }
 
