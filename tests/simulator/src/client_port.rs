@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use cluster::forward::PendingBatch as _;
 use frontend::{Batch, BatchOrigin, FinishedBatch};
 use lb::cluster::registry::LinkId;
 use lb::routing::{Job, Router, Wire, advance_jobs};
@@ -72,13 +73,7 @@ pub(crate) struct LbEnd {
 }
 
 impl Wire for LbEnd {
-    fn send_directly(
-        &self,
-        number: u64,
-        ids: WriteIds,
-        requests: &[Request],
-        bytes: usize,
-    ) -> bool {
+    fn send_directly(&self, number: u64, ids: WriteIds, job: &Job) -> bool {
         let Some(handed) = self.handed.as_ref().filter(|_| !self.pipe.closed.get()) else {
             return false;
         };
@@ -86,8 +81,9 @@ impl Wire for LbEnd {
             link: self.link,
             number,
             ids,
-            requests: requests.to_vec(),
-            bytes,
+            requests: job.slice().to_vec(),
+            bytes: job.bytes(),
+            layout_version: job.layout_version(),
         });
         true
     }

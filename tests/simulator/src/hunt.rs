@@ -10,6 +10,7 @@ use crate::bugs::Bug;
 use crate::jobs::JobCounts;
 use crate::oracle::Counts;
 use crate::run::{Options, RUNNER, Report, run};
+use crate::shards::ShardCounts;
 use crate::watchers::WatchCounts;
 
 /// The runs to play.
@@ -48,6 +49,8 @@ pub struct Tally {
     pub watches: WatchCounts,
     /// What the clients of queues and channels have met with.
     pub jobs: JobCounts,
+    /// What the scenes with shards have met with.
+    pub shards: ShardCounts,
     /// Failed runs, by seed.
     pub failures: Vec<(Options, Report)>,
 }
@@ -120,6 +123,7 @@ impl Tally {
         }
         self.watches += report.watches;
         self.jobs += report.jobs;
+        self.shards += report.shards;
         self.cpu_time += took;
         if report.violation.is_some() {
             self.failures.push((options, report));
@@ -135,7 +139,10 @@ impl Tally {
 /// Finds the smallest run that still breaks the same rule, with fewer kinds of faults that end
 /// earlier.
 pub fn shrink(options: Options, report: &Report) -> (Options, Report) {
-    let Some(violation) = &report.violation else { return (options, report.clone()) };
+    // The scenes draw their own faults.
+    let Some(violation) = report.violation.as_ref().filter(|_| !options.scenes_only) else {
+        return (options, report.clone());
+    };
     let rule = violation.rule;
     let still_fails = |options: Options| {
         let report = on_a_runner(options);

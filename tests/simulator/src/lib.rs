@@ -84,6 +84,8 @@
 //! - A write goes to the database that results from the preceding swaps (see `oracle/swaps.rs`).
 //! - Each slot has one owner, and a shard stores and serves only its own keys. Neither a move
 //!   nor an operator's command loses a key, and every lost shard can be repaired (see `shards`).
+//! - A write that is forwarded between shards takes effect once, and in the order of its connection,
+//!   even while its slot or database moves (see `shards/forwarding`).
 //! - All keystores match a naive model, including cas tokens and flags. Locks survive eviction,
 //!   flushes and prefix deletes.
 //!
@@ -116,6 +118,7 @@
 //! | 8 | a separate simulation of forming a sharded deployment, which runs before the main cluster |
 //! | 8 | a separate simulation of moving slots between shards, which runs before the main cluster |
 //! | 8 | a separate simulation of operators who reshape and repair a sharded deployment, which runs before the main cluster |
+//! | 8 | a separate simulation of plain clients whose requests are forwarded between shards, which runs before the main cluster |
 //! | 10 | many concurrent transactions and a small session table, so the leader executes most transactions on top of entries that it has not applied |
 //! | 12 | a rolling upgrade from the previous release |
 //! | 13 | followers that crash repeatedly, leaders that fail gradually, or damaged logs after a power failure |
@@ -210,5 +213,6 @@ pub use hunt::{CATCH_WITHIN, Catch, Hunt, Tally, catch, on_a_runner, shrink};
 pub use jobs::JobCounts;
 pub use oracle::{Counts, Violation};
 pub use run::{Options, Report, play_shards, run};
+pub use shards::ShardCounts;
 pub use slow::{SLOW, Slow};
 pub use watchers::WatchCounts;

@@ -9,8 +9,8 @@ use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use simulator::mutants::{self, Mutant, Workshop};
 use simulator::{
-    BUGS, Bug, CATCH_WITHIN, Counts, FaultSet, Hunt, JobCounts, Options, Report, SLOW, Slow, Tally,
-    WatchCounts,
+    BUGS, Bug, CATCH_WITHIN, Counts, FaultSet, Hunt, JobCounts, Options, Report, SLOW, ShardCounts,
+    Slow, Tally, WatchCounts,
 };
 
 #[global_allocator]
@@ -255,6 +255,9 @@ fn print_shortest(options: Options, report: &Report, bug: &str) {
     if shortest.idle {
         command += " --idle";
     }
+    if shortest.scenes_only {
+        command += " --scenes-only";
+    }
     if let Some(servers) = shortest.servers {
         command += &format!(" --servers {servers}");
     }
@@ -334,6 +337,12 @@ fn print_tally(tally: &Tally) {
         "queues and channels: {elements} elements and {messages} messages in {runs} runs; \
          {failovers} waits through a failover, {timeouts} timeouts, {in_doubt} pops in doubt, \
          {aborted} aborted; {cached} reads from caches; {follow_ups} follow-ups"
+    );
+    let ShardCounts { replies, forwarded, given_back, replayed, probes, probe_hits, upgrades } =
+        tally.shards;
+    println!(
+        "shards: {replies} replies; {forwarded} batches forwarded, {given_back} given back, \
+         {replayed} replayed; {probes} probes, {probe_hits} of applied writes; {upgrades} upgrades"
     );
 }
 

@@ -36,6 +36,7 @@ pub(crate) struct Sending {
     pub(crate) ids: WriteIds,
     pub(crate) requests: Vec<Request>,
     pub(crate) bytes: usize,
+    pub(crate) layout_version: u64,
 }
 
 /// What passes between the two nodes of a process.

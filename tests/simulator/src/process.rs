@@ -213,7 +213,9 @@ impl Ports {
     /// A batch of the router in this process.
     pub(crate) fn handed_batch(&self, sending: Sending) -> Box<Batch> {
         let origin = self.slip(Origin::Router(sending.link, sending.number));
-        Batch::new(sending.requests, BytesMut::new(), sending.bytes, origin)
+        let mut batch = Batch::new(sending.requests, BytesMut::new(), sending.bytes, origin);
+        batch.layout_version = sending.layout_version;
+        batch
     }
 
     /// Sends the finished answers.

@@ -12,6 +12,7 @@ use crate::logs;
 use crate::oracle::{Counts, Violation};
 use crate::plan::Plan;
 use crate::queue::Micros;
+use crate::shards::ShardCounts;
 use crate::slow::Slow;
 use crate::trace::Trace;
 use crate::watchers::WatchCounts;
@@ -88,6 +89,8 @@ pub struct Report {
     pub watches: WatchCounts,
     /// What the clients of queues and channels have met with.
     pub jobs: JobCounts,
+    /// What the scene with shards has met with, if there was one.
+    pub shards: ShardCounts,
     /// The switchovers that were completed.
     pub switchovers: u32,
     /// The servers that went back to the previous release.
@@ -123,11 +126,13 @@ pub fn run(options: Options) -> Report {
     let faults_end_us = plan.faults_end.max(plan.churn_until);
     let mut world = World::new(plan, options.faults, options.bug, options.trace);
     let scene_trace = Rc::new(RefCell::new(Trace::new(options.trace)));
+    let mut shards = ShardCounts::default();
     let play = || match crate::connection::play(options.seed)
         .and_then(|_| crate::shards::play(options.seed, scene_trace.clone()))
+        .map(|counts| shards = counts)
     {
-        Ok(_) if options.scenes_only => {}
-        Ok(_) => world.play(),
+        Ok(()) if options.scenes_only => {}
+        Ok(()) => world.play(),
         Err(violation) => world.out.watch.fail(violation),
     };
     if catch_unwind(AssertUnwindSafe(play)).is_err() {
@@ -149,6 +154,7 @@ pub fn run(options: Options) -> Report {
         transactions: world.counts,
         watches: world.watchers.counts,
         jobs: world.clients.history.jobs.counts,
+        shards,
         switchovers: world.regions.switchovers,
         rollbacks: world.versions.rollbacks,
         checked_replays: world.old_log.checked_replays,
@@ -157,12 +163,11 @@ pub fn run(options: Options) -> Report {
     }
 }
 
-/// Plays only the sharded deployment of a seed, if it has one. Returns the number of replies that
-/// were checked.
+/// Plays only the sharded deployment of a seed, if it has one.
 ///
 /// # Errors
 /// The first rule that was broken.
-pub fn play_shards(seed: u64) -> Result<usize, Violation> {
+pub fn play_shards(seed: u64) -> Result<ShardCounts, Violation> {
     crate::shards::play(seed, Rc::new(RefCell::new(Trace::new(false))))
 }
 

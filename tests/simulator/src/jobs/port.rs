@@ -120,6 +120,8 @@ struct Socket {
     follow_ups: VecDeque<Arc<Origin>>,
     /// That of the receipt for its current command.
     ticket: Option<QueueTicket>,
+    /// Whether a blocked command follows its key to another shard, which issues a new ticket.
+    follows_moves: bool,
     /// When it has read that its client has hung up.
     left_at: Option<Duration>,
     is_closed: bool,
@@ -181,8 +183,17 @@ impl Port {
     }
 
     pub(crate) fn accept(&mut self, client: usize) {
+        self.add_socket(client, Protocol::Resp, false);
+    }
+
+    /// Accepts a client whose requests are forwarded between shards.
+    pub(crate) fn accept_forwarded(&mut self, client: usize, protocol: Protocol) {
+        self.add_socket(client, protocol, true);
+    }
+
+    fn add_socket(&mut self, client: usize, protocol: Protocol, follows_moves: bool) {
         let address = ClientAddress::Unix { uid: None, pid: None };
-        let mut handler = Handler::new(Protocol::Resp, address, self.config.clone());
+        let mut handler = Handler::new(protocol, address, self.config.clone());
         let signal = Arc::<Signal>::default();
         handler.set_waker(Arc::clone(&signal).into());
         self.sockets.push(Socket {
@@ -194,6 +205,7 @@ impl Port {
             out: None,
             follow_ups: VecDeque::new(),
             ticket: None,
+            follows_moves,
             left_at: None,
             is_closed: false,
             is_reset: false,
@@ -253,6 +265,11 @@ impl Port {
                 socket.transaction = Some(transaction.expect("it keeps to the limits"));
             }
         }
+    }
+
+    /// Sends requests that are already encoded.
+    pub(crate) fn send_bytes(&mut self, client: usize, bytes: &[u8]) {
+        self.wake(client).into_iter().for_each(|socket| socket.input.put_slice(bytes));
     }
 
     pub(super) fn delay_reply(&mut self, client: usize, until: Micros) {
@@ -491,7 +508,8 @@ impl Socket {
     }
 
     fn check_ticket(&self, next: Option<QueueTicket>) -> Result<(), Violation> {
-        let Some(first) = self.ticket.filter(|it| Some(*it) != next) else { return Ok(()) };
+        let is_lost = |it: &QueueTicket| Some(*it) != next && !self.follows_moves;
+        let Some(first) = self.ticket.filter(is_lost) else { return Ok(()) };
         Err(Violation::new("a waiter keeps its ticket", format!("{first:?} becomes {next:?}")))
     }
 
@@ -505,9 +523,13 @@ impl Socket {
         out.extend(
             self.client.filter(|_| *purpose == Purpose::Pop && is_unknown).map(Output::Unknown),
         );
+        let protocol = match self.handler {
+            Handler::Memcached(_) => Protocol::Memcached,
+            Handler::Redis(_) => Protocol::Resp,
+        };
         match purpose {
             Purpose::Poll | Purpose::Pop => self.handler.handle_call_reply(now, finished),
-            Purpose::Batch if Protocol::Resp.count_refusals(&finished.out) > 0 => {
+            Purpose::Batch if protocol.count_refusals(&finished.out) > 0 => {
                 self.handler.handle_finished(now, finished, Delivery::HasRefusals);
             }
             Purpose::Batch => self.handler.handle_finished(now, finished, Delivery::Pending),

@@ -1,5 +1,5 @@
-//! Simulates one load balancer of a shard, with the production balancer, router and client
-//! connections.
+//! Simulates one load balancer of a shard, with the production balancer, forwarder, router and
+//! client connections.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -20,6 +20,7 @@ use lb::routing::{Job, Path, Router};
 use model::request::Request;
 use raft::Time;
 
+use super::forwarder::Forwarding;
 use super::request::Pending;
 use super::site::{HOSTS, Site};
 use crate::client_port::{ClientPort, LbEnd};
@@ -40,16 +41,17 @@ pub(super) struct LoadBalancer {
     pub(super) process: u32,
     /// The number of inputs that the balancer has handled. Its state changes only with this number.
     pub(super) inputs: u64,
-    /// The connections of Redis clients.
+    /// The connections of clients.
     pub(super) port: Port,
     /// What the port has written to its clients, and which connections it has closed.
     pub(super) to_clients: Vec<jobs::Output>,
     pub(super) to_links: Vec<(LinkId, ToLink)>,
+    pub(super) forwarding: Forwarding,
     balancer: Balancer,
     routing: ClientPort,
     started_at: Time,
     /// The time since the start.
-    now: Duration,
+    pub(super) now: Duration,
 }
 
 impl LoadBalancer {
@@ -83,6 +85,7 @@ impl LoadBalancer {
             port: Port::new(process.into(), 0),
             to_clients: Vec::new(),
             to_links: Vec::new(),
+            forwarding: Forwarding::new(process.into()),
             balancer,
             routing: ClientPort::with_router(Router::new(policy, rng.next())),
             started_at: now_us,
@@ -109,6 +112,7 @@ impl LoadBalancer {
         if now_us.is_multiple_of(TICK) {
             self.handle(Input::Tick);
             self.with_router(|now, router| router.handle_tick(now));
+            self.forwarding.tick(self.now);
         }
         if self.routing.router.poll_timeout().is_some_and(|due| due <= self.now) {
             self.with_router(|now, router| router.handle_timeout(now));
@@ -121,7 +125,15 @@ impl LoadBalancer {
                 other => self.to_clients.push(other),
             }
         }
+        let mut parts = Vec::new();
+        self.forwarding.run_tasks(self.now, |part| parts.push(part));
+        parts.into_iter().for_each(|part| self.call_own_cluster(part));
         Ok(())
+    }
+
+    /// Returns whether any server of the load balancer's own cluster can take requests.
+    pub(super) fn has_route(&self) -> bool {
+        self.routing.router.has_route()
     }
 
     pub(super) fn open_link(&mut self, link: LinkId, remote: SocketAddr, hello: Hello) {
@@ -151,13 +163,17 @@ impl LoadBalancer {
     /// Handles a greeting on a link that this load balancer has opened.
     pub(super) fn handle_greeting(&mut self, greeting: Greeting) -> Result<(), String> {
         self.inputs += 1;
-        self.balancer.handle_greeting(greeting, true)
+        self.balancer.handle_greeting(greeting, true)?;
+        self.update_directory();
+        Ok(())
     }
 
     /// See [`Balancer::reply_to_greeting`].
     pub(super) fn reply_to_greeting(&mut self, greeting: Greeting) -> Option<Greeting> {
         self.inputs += 1;
-        self.balancer.reply_to_greeting(greeting)
+        let reply = self.balancer.reply_to_greeting(greeting)?;
+        self.update_directory();
+        Some(reply)
     }
 
     pub(super) fn handle(&mut self, input: Input) {
@@ -168,6 +184,7 @@ impl LoadBalancer {
     /// Passes the balancer's new state to the port and the router, and carries out its outputs.
     fn follow_balancer(&mut self) {
         self.inputs += 1;
+        self.update_directory();
         let routes = self.balancer.routes();
         self.with_router(|now, router| router.handle_routes(now, routes));
         let (settings, are_newest) = self.balancer.cluster_settings();
@@ -186,7 +203,19 @@ impl LoadBalancer {
         }
     }
 
+    fn update_directory(&mut self) {
+        if self.balancer.update_directory() {
+            self.forwarding.set_directory(self.now, self.balancer.directory());
+        }
+    }
+
     fn call(&mut self, batch: Box<Batch>) {
+        if let Some(batch) = self.forwarding.route(self.now, batch) {
+            self.call_own_cluster(batch);
+        }
+    }
+
+    pub(super) fn call_own_cluster(&mut self, batch: Box<Batch>) {
         if let Path::Routed(batch) = Path::<()>::of(batch, None) {
             let deadline = self.now + batch.time_left();
             self.advance_jobs(Some(Job::new(batch, deadline)));

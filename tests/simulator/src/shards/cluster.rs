@@ -17,6 +17,7 @@ use replica::requests::{Forwarder, Now};
 use state::keystore::{Keystore, KeystoreLimits};
 
 use super::balancer::{LoadBalancer, ToLink};
+use super::counts::Census;
 use super::devices::Outgoing;
 use super::disk::{Checkpoint, Disk};
 use super::request::Pending;
@@ -56,6 +57,7 @@ pub(super) struct Cluster {
     applied: Index,
     /// The last CAS token that a committed entry has issued.
     pub(super) last_token: u64,
+    pub(super) census: Census,
 }
 
 /// A server or a load balancer, by the position of its host.
@@ -107,6 +109,7 @@ impl Cluster {
             isolated: BTreeMap::new(),
             applied: 0,
             last_token: 0,
+            census: Census::default(),
         };
         cluster.restart(now, rng);
         cluster.layouts.push(cluster.keystore().settings().recorded_layout().cloned());
@@ -150,7 +153,9 @@ impl Cluster {
 
     /// Summarizes the newest committed layout in one line.
     pub(super) fn describe_layout(&self) -> String {
-        let Some(Layout { revision, stage, own, members, slots, moves, .. }) = self.layout() else {
+        let Some(Layout { revision, stage, own, members, slots, moves, is_whole, .. }) =
+            self.layout()
+        else {
             return "no layout".to_owned();
         };
         let describe = |member: &Member| {
@@ -161,7 +166,8 @@ impl Cluster {
         };
         let members = Vec::from_iter(members.iter().map(describe)).join(", ");
         let moves = serde_json::to_string(moves).expect("the moves serialize to JSON");
-        format!("shard {own} is {stage:?} in revision {revision}: {members}; {moves}")
+        let whole = if *is_whole { ", database 0 whole" } else { "" };
+        format!("shard {own} is {stage:?} in revision {revision}{whole}: {members}; {moves}")
     }
 
     fn newest(&self) -> &Server {
@@ -349,7 +355,11 @@ impl Cluster {
     fn send_to_server(&mut self, now: Now, link: LinkId, output: ToLink, rng: &mut Rng) {
         let Some(&(host, server)) = self.links.get(&link) else { return };
         let input = match output {
-            ToLink::Frame(frame) => Input::Routed { link: link.0, frame },
+            ToLink::Frame(frame) => {
+                let version = self.layout().map_or(0, Layout::version);
+                self.census.note_request(link, &frame, version);
+                Input::Routed { link: link.0, frame }
+            }
             ToLink::Message(message) => {
                 Input::FromLb { lb: self.site.hosts()[host].peer, message: *message }
             }
@@ -431,6 +441,7 @@ impl Cluster {
                 Content::Frame(link, _) | Content::Message(link, _)
                     if !self.links.contains_key(&link) => {}
                 Content::Frame(link, frame) => {
+                    self.census.note_reply(link, &frame);
                     balancer.expect("its link is open").handle_frame(link, &frame);
                 }
                 Content::Message(link, message) => {

@@ -30,6 +30,8 @@ pub(super) struct Operator {
     pub(super) shards: Vec<usize>,
     pub(super) accepts_loss: bool,
     pub(super) replaces: Option<ShardId>,
+    /// Whether the first cluster counts as being in use even if it is empty.
+    pub(super) grows: bool,
 }
 
 impl Operator {
@@ -42,6 +44,7 @@ impl Operator {
             shards: Vec::new(),
             accepts_loss: false,
             replaces: None,
+            grows: false,
         }
     }
 
@@ -79,6 +82,7 @@ impl Operator {
             readmits: true,
             replaces: self.replaces,
             accepts_loss: self.accepts_loss,
+            grows: self.grows,
         };
         setup::mark_shards(&mut self.candidates);
         match setup::next_step(&self.candidates, request) {

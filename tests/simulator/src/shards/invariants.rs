@@ -2,9 +2,9 @@
 
 use model::collections::types::{CollectionType, Hash};
 use model::commands::{UNACKED, UnackedPop};
-use model::item::CHANNELS_DB;
+use model::item::{CHANNELS_DB, DATABASES, Db};
 use model::response::ItemSource as _;
-use model::shards::{Layout, SLOTS, Stage, slot_of};
+use model::shards::{Layout, Slots, Stage, slot_of};
 use state::keystore::Keystore;
 
 use super::cluster::Cluster;
@@ -64,10 +64,15 @@ fn active_layout(cluster: &Cluster) -> Option<&Layout> {
     cluster.layout().filter(|layout| layout.stage == Stage::Active)
 }
 
-/// Checks shards that have no move in progress.
+/// Returns whether a shard with `layout` has neither a move nor an upgrade to complete.
+pub(super) fn is_at_rest(layout: &Layout) -> bool {
+    layout.moves.is_idle() && (layout.forwards() || layout.stage != Stage::Active)
+}
+
+/// Checks shards that are [at rest](is_at_rest).
 pub(super) fn check_at_rest(shards: &[&Cluster]) -> Result<(), Violation> {
     let layouts = shards.iter().map(|it| it.layout().expect("the cluster is a shard"));
-    if layouts.clone().map(|it| it.held_slots().count()).sum::<usize>() != usize::from(SLOTS) {
+    if layouts.clone().map(|it| it.held_slots().count()).sum::<usize>() != Slots::all().count() {
         let what = Vec::from_iter(layouts.map(Layout::to_string)).join("\n");
         return Err(Violation::new("every slot is served", what));
     }
@@ -75,7 +80,7 @@ pub(super) fn check_at_rest(shards: &[&Cluster]) -> Result<(), Violation> {
         let expected = &layout.held_slots() | &layout.moves.kept;
         let frozen = cluster.keystore().freeze();
         if let Some(item) =
-            frozen.items().find(|it| it.db == 0 && !expected.contains(slot_of(it.key)))
+            frozen.items().find(|it| it.db < DATABASES && !expected.contains_key(it.db, it.key))
         {
             let what = format!("shard {} still has {}", layout.own, item.key.escape_ascii());
             return Err(Violation::new("a shard deletes the items that it has given away", what));
@@ -84,10 +89,10 @@ pub(super) fn check_at_rest(shards: &[&Cluster]) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Returns the numbers of the jobs in the list `queue`, and of all unacknowledged pops.
-pub(super) fn stored_jobs(keystore: &Keystore, queue: &str) -> Vec<usize> {
+/// Returns the numbers of the jobs in the list `queue` of `db`, and of all unacknowledged pops.
+pub(super) fn stored_jobs(keystore: &Keystore, db: Db, queue: &str) -> Vec<usize> {
     let mut jobs = Vec::new();
-    if let Some(queue) = keystore.get_in(0, queue.as_bytes()).map(|item| item.collection()) {
+    if let Some(queue) = keystore.get_in(db, queue.as_bytes()).map(|item| item.collection()) {
         jobs.extend(queue.range(0..queue.len()).map(|entry| job_number(entry.value)));
     }
     if let Some(unacked) = keystore.get_in(CHANNELS_DB, &UNACKED) {

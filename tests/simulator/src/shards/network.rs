@@ -13,16 +13,25 @@ use replica::requests::Now;
 use state::command::{Action, Command, HOUSEKEEPING_REPLY};
 use state::keystore::{Keystore, KeystoreLimits};
 
+use super::ShardCounts;
 use super::cluster::{Cluster, Observer};
 use super::disk::Checkpoint;
 use super::links::{Cut, Links};
 use super::site::{HOSTS, Site};
+use crate::jobs::Output;
 use crate::oracle::Violation;
 use crate::rng::Rng;
 use crate::trace::Trace;
 
 /// The resolution of the scenes' time.
 pub(super) const STEP_MS: u64 = 2;
+
+/// Where the slots of a new deployment are.
+pub(super) struct Placement {
+    pub(super) slots: SlotMap,
+    pub(super) is_whole: bool,
+    pub(super) is_grown: bool,
+}
 
 /// What all actors of a scene share.
 pub(super) struct Network {
@@ -72,13 +81,30 @@ impl Network {
         Site::new(self.clusters.len())
     }
 
+    /// Returns the placement of a deployment for cluster clients, whose first `owners` shards divide
+    /// the hash slots. Sometimes the databases have no owner, as if release 1.1.0 had formed the
+    /// deployment. The load balancers must then assign them, from a random time on.
+    pub(super) fn place_evenly(&mut self, owners: usize) -> Placement {
+        let mut slots = SlotMap::even(owners);
+        match self.rng.chance(300) {
+            true => self.links.upgraded_at = self.now.mono_us + self.rng.below(5_000_000),
+            false => slots = slots.with_databases_on(1),
+        }
+        Placement { slots, is_whole: false, is_grown: false }
+    }
+
     /// Starts the first clusters as the empty shards of a deployment, one for each element of
-    /// `has_standby`. The first `owners` of them divide the slots. The shards differ both in their Unix time and in the offset of their replicated
+    /// `has_standby`. The shards differ both in their Unix time and in the offset of their replicated
     /// clock from it.
-    pub(super) fn deploy(&mut self, has_standby: &[bool], owners: usize, message_bytes: usize) {
+    pub(super) fn deploy(
+        &mut self,
+        has_standby: &[bool],
+        placement: &Placement,
+        message_bytes: usize,
+    ) {
         let count = has_standby.len();
         for (number, has_standby) in has_standby.iter().copied().enumerate() {
-            let mut state = self.first_state(number, count, owners);
+            let mut state = self.first_state(number, count, placement);
             state.message_bytes = Some(message_bytes);
             self.start(Site { number, has_standby }, &state);
             self.clusters[number].skew_ms = *self.rng.pick(&[0, 0, 20, 300]);
@@ -140,12 +166,30 @@ impl Network {
         Ok(())
     }
 
+    /// Takes what the load balancers have written to their clients.
+    pub(super) fn take_client_outputs(&mut self) -> Vec<Output> {
+        let balancers = self.clusters.iter_mut().flat_map(|it| it.balancers.iter_mut().flatten());
+        balancers.flat_map(|balancer| std::mem::take(&mut balancer.to_clients)).collect()
+    }
+
+    /// Returns what the scene has met with so far.
+    pub(super) fn counts(&self) -> ShardCounts {
+        let mut counts = ShardCounts { replies: self.replies, ..ShardCounts::default() };
+        for cluster in &self.clusters {
+            counts += cluster.census.counts;
+            let was_old = cluster.layouts[0].as_ref().is_some_and(|it| !it.forwards());
+            counts.upgrades +=
+                usize::from(was_old && cluster.layout().is_some_and(Layout::forwards));
+        }
+        counts
+    }
+
     fn note_layout(&self, number: usize) {
         self.note(|| format!("cluster {number}: {}", self.clusters[number].describe_layout()));
     }
 
     /// Returns the state of an empty shard of a new deployment. Its clock may have been set back.
-    fn first_state(&mut self, number: usize, count: usize, owners: usize) -> Checkpoint {
+    fn first_state(&mut self, number: usize, count: usize, placement: &Placement) -> Checkpoint {
         let member = |number: usize| Member {
             id: number as ShardId + 1,
             cluster: Cluster::id_of(number).to_string(),
@@ -161,8 +205,10 @@ impl Network {
             stage: Stage::Active,
             own: number as ShardId + 1,
             members: (0..count).map(member).collect(),
-            slots: SlotMap::even(owners),
+            slots: placement.slots.clone(),
             moves: Moves::default(),
+            is_whole: placement.is_whole,
+            is_grown: placement.is_grown,
         };
         let (json, mut changes) = (layout.to_string(), Vec::new());
         let edit = Edit::Configure(json.as_bytes());

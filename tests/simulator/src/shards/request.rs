@@ -6,13 +6,15 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use bytes::BytesMut;
 use frontend::{Batch, BatchOrigin, FinishedBatch};
+use model::item::Db;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use model::request::Request;
+use model::response::Refusal;
 use model::transaction::{Builder, Reply, ReplyEncoding, ReplyShape, Transaction};
 
 /// Returns the transaction for one command, with a reply for [`Pending::poll_packed`].
 pub(super) fn transaction(args: &[impl AsRef<[u8]>]) -> Transaction {
-    encode(args, ReplyEncoding::Packed)
+    encode(0, args, ReplyEncoding::Packed)
 }
 
 /// Returns the request for one command, with a reply for [`Pending::poll_packed`].
@@ -20,16 +22,21 @@ pub(super) fn request(args: &[impl AsRef<[u8]>]) -> Request {
     Request::Transaction(transaction(args))
 }
 
+/// Like [`request`], for a command in the database `db`.
+pub(super) fn request_in(db: Db, args: &[impl AsRef<[u8]>]) -> Request {
+    Request::Transaction(encode(db, args, ReplyEncoding::Packed))
+}
+
 /// Returns the request that a client port produces for a Redis command, with a reply for
 /// [`Pending::poll`].
 pub(super) fn command(args: &[&str]) -> Request {
-    Request::Transaction(encode(args, ReplyEncoding::Resp2))
+    Request::Transaction(encode(0, args, ReplyEncoding::Resp2))
 }
 
-fn encode(args: &[impl AsRef<[u8]>], encoding: ReplyEncoding) -> Transaction {
+fn encode(db: Db, args: &[impl AsRef<[u8]>], encoding: ReplyEncoding) -> Transaction {
     let mut builder = Builder::default();
     builder.then(args);
-    let body = builder.body(ReplyShape::Single, 0);
+    let body = builder.body(ReplyShape::Single, db as u8);
     Transaction::new(body, encoding, DEFAULT_MAX_VALUE_BYTES).expect("the command is valid")
 }
 
@@ -71,6 +78,11 @@ impl Pending {
     /// Returns the result of a transaction with a packed reply, once it has arrived. The result is
     /// `None` if the request failed because of a fault, and may or may not have been executed.
     pub(super) fn poll_packed(&self) -> Option<Option<Reply>> {
-        Some(self.0.try_recv().ok()?.result_of_transaction().ok().map(Reply::unpacked))
+        self.poll_result().map(Result::ok)
+    }
+
+    /// Like [`Pending::poll_packed`], but with the reason for a failure.
+    pub(super) fn poll_result(&self) -> Option<Result<Reply, Refusal>> {
+        Some(self.0.try_recv().ok()?.result_of_transaction().map(Reply::unpacked))
     }
 }

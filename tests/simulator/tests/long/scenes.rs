@@ -1,7 +1,7 @@
 //! Plays many seeds of the scenes that precede the main cluster. The unit tests play only a few.
 
 use frontend::connection::Ending;
-use simulator::{play_connection, play_shards};
+use simulator::{ShardCounts, play_connection, play_shards};
 
 #[test]
 fn connections_keep_their_invariants_and_reach_every_ending() {
@@ -15,7 +15,13 @@ fn connections_keep_their_invariants_and_reach_every_ending() {
 }
 
 #[test]
-fn shards_keep_their_invariants() {
-    let replies = (0..40).map(|seed| play_shards(seed).map_err(|violation| (seed, violation)));
-    assert!(replies.sum::<Result<usize, _>>().unwrap() > 1_000);
+fn shards_keep_their_invariants_and_reach_every_path_of_forwarding() {
+    let mut total = ShardCounts::default();
+    for seed in 0..60 {
+        total += play_shards(seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+    }
+    let ShardCounts { replies, forwarded, given_back, replayed, probes, probe_hits, upgrades } =
+        total;
+    assert!(replies > 1_000 && forwarded > 1_000, "{total:?}");
+    assert!(![given_back, replayed, probes, probe_hits, upgrades].contains(&0), "{total:?}");
 }

@@ -7,9 +7,10 @@
 use bytes::BytesMut;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 use model::request::Request;
+use model::response::Refusal;
 use model::shards::{Layout, Stage, slot_of};
 use protocol::Parsed;
-use protocol::memcached::Parser;
+use protocol::memcached::{Parser, line_of};
 use replica::requests::Now;
 
 use crate::oracle::Violation;
@@ -43,7 +44,8 @@ enum Outcome {
     Moved(u16, usize),
     CrossSlot,
     Down,
-    Unsupported,
+    /// A refusal of a key that is on another shard, without a redirection.
+    OtherShard,
 }
 
 #[derive(Default)]
@@ -91,13 +93,7 @@ impl Clients {
             let Sent { command, cluster, layout, .. } = sent;
             let layouts = &clusters[cluster].layouts[layout..];
             let allowed = Vec::from_iter(layouts.iter().map(|it| command.outcome(it.as_deref())));
-
-            // A leader refuses a memcached write if its log ends with a reservation. That reservation
-            // may never be committed, or the next leader may already have released it.
-            let is_early = outcome == Outcome::Unsupported
-                && matches!(command, Command::MemcachedSet(_))
-                && clusters[cluster].layouts.iter().any(Option::is_some);
-            if !allowed.contains(&outcome) && !is_early {
+            if !allowed.contains(&outcome) {
                 return Err(Violation::new(
                     "a shard serves exactly the commands for its own slots",
                     format!("cluster {cluster} replied {reply:?} to {command:?}, not {allowed:?}"),
@@ -145,8 +141,14 @@ impl Command {
             }
         };
         match self {
-            Command::MemcachedSet(_) | Command::MemcachedGet(_) => Outcome::Unsupported,
             _ if layout.stage != Stage::Active => Outcome::Down,
+            // A deployment that has grown keeps all keys on its first shard, and redirects nobody.
+            _ if layout.is_grown && layout.own == 1 => Outcome::Served,
+            _ if layout.is_grown => Outcome::OtherShard,
+            Command::MemcachedSet(key) | Command::MemcachedGet(key) => match is_own(key) {
+                true => Outcome::Served,
+                false => Outcome::OtherShard,
+            },
             Command::MultiSet(key, other) if key != other => Outcome::CrossSlot,
             Command::Script { declared, undeclared } if is_own(declared) && !is_own(undeclared) => {
                 Outcome::CrossSlot
@@ -171,7 +173,13 @@ impl Outcome {
             }
             "-CROSSSLOT" => Some(Outcome::CrossSlot),
             "-CLUSTERDOWN" if rest.contains("store shards form") => Some(Outcome::Down),
-            "SERVER_ERROR" if rest.contains("is a shard") => Some(Outcome::Unsupported),
+            "-ERR" if rest.contains("on another shard") => Some(Outcome::OtherShard),
+            "SERVER_ERROR" if reply.trim_end() == line_of(Refusal::OtherShard) => {
+                Some(Outcome::OtherShard)
+            }
+            "SERVER_ERROR" if reply.trim_end() == line_of(Refusal::NotServing) => {
+                Some(Outcome::Down)
+            }
             "-WRONGTYPE" => Some(Outcome::Served),
             _ if code.starts_with('-') || code == "SERVER_ERROR" => None,
             _ => Some(Outcome::Served),

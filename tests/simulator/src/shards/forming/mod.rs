@@ -15,7 +15,7 @@ use model::shards::Stage;
 use super::disk::Checkpoint;
 use super::form::{Operator, Progress};
 use super::network::{Network, STEP_MS};
-use super::{SETUP_LIMIT_MS, invariants};
+use super::{SETUP_LIMIT_MS, ShardCounts, invariants};
 use crate::oracle::Violation;
 use crate::rng::Rng;
 use clients::{Clients, KEYS};
@@ -24,8 +24,8 @@ use clients::{Clients, KEYS};
 /// comes first in any list, so repeating those two resolves every unfinished setup.
 const LISTS: [&[usize]; 4] = [&[0, 1, 2], &[1, 0, 2], &[0, 2, 1], &[0, 1]];
 
-/// Plays the scene. Returns the number of replies that were checked.
-pub(super) fn play(mut network: Network) -> Result<usize, Violation> {
+/// Plays the scene.
+pub(super) fn play(mut network: Network) -> Result<ShardCounts, Violation> {
     for _ in 0..3 {
         network.start(network.new_site(), &Checkpoint::default());
     }
@@ -35,7 +35,7 @@ pub(super) fn play(mut network: Network) -> Result<usize, Violation> {
     scene.complete(&LISTS[..2])?;
     scene.wait(200)?;
     scene.restore()?;
-    Ok(scene.clients.checked)
+    Ok(ShardCounts { replies: scene.clients.checked, ..scene.network.counts() })
 }
 
 struct Scene {
@@ -47,7 +47,11 @@ struct Scene {
 impl Scene {
     /// Lets two operators work at the same time, and replaces each one from time to time.
     fn compete(&mut self) -> Result<(), Violation> {
-        let start = |rng: &mut Rng| Operator::new(rng.pick(&LISTS).to_vec());
+        let start = |rng: &mut Rng| {
+            let mut operator = Operator::new(rng.pick(&LISTS).to_vec());
+            operator.grows = rng.chance(100);
+            operator
+        };
         let mut operators = [start(&mut self.network.rng), start(&mut self.network.rng)];
         let count = self.network.rng.between(1, 2) as usize;
         for _ in 0..self.network.rng.between(500, 4_000) / STEP_MS {

@@ -8,8 +8,10 @@
 //! | --- | --- |
 //! | `route` | one load balancer's link to another shard |
 //! | `courier` | fetches the messages of a slot move from the leader, and sends them over a route |
+//! | `relay` | runs the batches that another shard forwards over a route |
 
 mod courier;
+mod relay;
 mod route;
 
 use std::collections::BTreeMap;
@@ -46,6 +48,10 @@ pub(super) struct Links {
     pub(super) cuts: Vec<Cut>,
     /// Whether requests sometimes fail, or arrive again much later.
     pub(super) are_lossy: bool,
+    /// How often a link breaks just before it would carry replies to forwarded batches.
+    pub(super) break_permille: u64,
+    /// Until this time, the greetings say that their shards still have nodes of an earlier release.
+    pub(super) upgraded_at: Time,
     /// The tasks of each load balancer, by its cluster and host.
     tasks: BTreeMap<(usize, usize), Tasks>,
     /// Earlier requests that can arrive again, each with the cluster that received it.
@@ -68,6 +74,8 @@ struct Context<'a> {
     rng: &'a mut Rng,
     cuts: &'a [Cut],
     are_lossy: bool,
+    break_permille: u64,
+    upgraded_at: Time,
     strays: &'a mut Vec<(usize, Transaction)>,
 }
 
@@ -85,7 +93,7 @@ struct Tasks {
 
 impl Links {
     pub(super) fn step(&mut self, now_us: Time, clusters: &mut [Cluster], rng: &mut Rng) {
-        let Links { cuts, are_lossy, tasks, strays } = self;
+        let Links { cuts, tasks, strays, .. } = self;
         cuts.retain(|cut| cut.until > now_us);
         for cluster in 0..clusters.len() {
             for host in 0..HOSTS {
@@ -95,13 +103,22 @@ impl Links {
                 if tasks.process != own.process {
                     *tasks = Tasks { process: own.process, ..Tasks::default() };
                 }
-                let are_lossy = *are_lossy;
-                tasks.step(&mut Context { now_us, own, clusters, rng, cuts, are_lossy, strays });
+                tasks.step(&mut Context {
+                    now_us,
+                    own,
+                    clusters,
+                    rng,
+                    cuts,
+                    are_lossy: self.are_lossy,
+                    break_permille: self.break_permille,
+                    upgraded_at: self.upgraded_at,
+                    strays,
+                });
             }
         }
 
         // A load balancer that has stalled passes a request on long after its sender has retried it.
-        if *are_lossy && !strays.is_empty() && rng.chance(20) {
+        if self.are_lossy && !strays.is_empty() && rng.chance(20) {
             let (cluster, transaction) = rng.pick(strays).clone();
             if let Some(balancer) = &mut clusters[cluster].balancers[0] {
                 balancer.submit(Request::Transaction(transaction));
@@ -117,6 +134,9 @@ impl Tasks {
             self.follow_members(layout);
         }
         self.routes.iter_mut().for_each(|(shard, route)| route.step(*shard, context));
+        let own = context.own();
+        let is_open = |id| self.routes.values().any(|route| route.link_id() == Some(id));
+        own.forwarding.retain_links(own.now, is_open);
         self.courier.step(&mut self.routes, context);
         self.record_layout(context);
     }

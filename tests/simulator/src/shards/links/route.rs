@@ -7,14 +7,17 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
+use bytes::Bytes;
 use cluster::shards::Greeting;
 use lb::balancer::{GREETING_INTERVAL, GREETING_TIMEOUT};
+use lb::cluster::registry::LinkId;
 use model::request::Request;
 use model::shards::ShardId;
 use model::transaction::{Reply, Transaction};
 use protocol::resp::Shard;
 use raft::Time;
 
+use super::relay::Relay;
 use super::{Context, End};
 use crate::control::micros;
 use crate::shards::request::Pending;
@@ -41,6 +44,9 @@ struct Link {
     listener: End,
     /// Whether the listener has identified itself as the expected shard, and so gets requests.
     is_active: bool,
+    /// The link's id at the dialer's router, once the listener can take forwarded batches.
+    id: Option<LinkId>,
+    relay: Relay,
     heard_at: Time,
     greets_at: Time,
     to_listener: VecDeque<ToListener>,
@@ -49,8 +55,9 @@ struct Link {
     greeter: Option<ShardId>,
     /// The number of the listener's inputs when `announced` was last compared.
     seen_inputs: u64,
-    /// The listener's hosts and the revision of its layout when it last announced them.
-    announced: Option<(Shard, u64)>,
+    /// The listener's hosts, the revision of its layout and whether it had a leader, when it last
+    /// announced them.
+    announced: Option<(Shard, u64, bool)>,
     /// The request that the listener is serving.
     serving: Option<Pending>,
     /// Whether the dialer has sent a request and not taken its `outcome` yet.
@@ -61,15 +68,22 @@ struct Link {
 enum ToListener {
     Greeting(Box<Greeting>),
     Request(Transaction),
+    Forwarded(Bytes),
 }
 
 enum ToDialer {
     Greeting(Box<Greeting>),
     /// The reply to the request, or `None` if it has failed.
     Reply(Option<Reply>),
+    Forwarded(Bytes),
 }
 
 impl Route {
+    /// Returns the id of the link that carries forwarded batches, if there is one.
+    pub(super) fn link_id(&self) -> Option<LinkId> {
+        self.link.as_ref()?.id
+    }
+
     /// Sends a request. Without an active link, the request fails.
     pub(super) fn send(&mut self, transaction: Transaction) {
         if let Some(link) = self.link.as_mut().filter(|link| link.is_active) {
@@ -106,6 +120,8 @@ impl Route {
             address.and_then(|(site, host)| context.reach(site, host)).map(|listener| Link {
                 listener,
                 is_active: false,
+                id: None,
+                relay: Relay::default(),
                 heard_at: context.now_us,
                 greets_at: context.now_us,
                 to_listener: VecDeque::new(),
@@ -150,11 +166,24 @@ impl Link {
             match frame {
                 ToDialer::Reply(reply) => self.outcome = Some(reply),
                 ToDialer::Greeting(greeting) if greeting.report.member.id != shard => return None,
-                ToDialer::Greeting(greeting) => {
-                    context.own().handle_greeting(*greeting).ok()?;
+                ToDialer::Greeting(mut greeting) => {
+                    greeting.report.is_upgraded &= context.now_us >= context.upgraded_at;
+                    let (forwards, own) = (greeting.report.layout_version != 0, context.own());
+                    own.handle_greeting(*greeting).ok()?;
+                    if forwards && self.id.is_none() {
+                        self.id = Some(own.forwarding.open_link(own.now, shard));
+                    }
                     (self.is_active, self.heard_at) = (true, context.now_us);
                 }
+                ToDialer::Forwarded(frame) => {
+                    let own = context.own();
+                    own.forwarding.handle_frame(own.now, shard, &frame);
+                }
             }
+        }
+        if let Some(id) = self.id {
+            self.to_listener
+                .extend(context.own().forwarding.take_frames(id).map(ToListener::Forwarded));
         }
         Some(())
     }
@@ -165,10 +194,22 @@ impl Link {
             self.to_dialer.push_back(ToDialer::Reply(reply.filter(|_| !is_lost)));
             self.serving = None;
         }
+        let replies = self.relay.take_replies();
+        if !replies.is_empty() && context.rng.chance(context.break_permille) {
+            return None;
+        }
+        self.to_dialer.extend(replies.into_iter().map(ToDialer::Forwarded));
+
+        let is_upgraded = context.now_us >= context.upgraded_at;
         while let Some(frame) = self.to_listener.pop_front() {
             let listener = context.at(self.listener)?;
             match frame {
-                ToListener::Greeting(greeting) => {
+                ToListener::Forwarded(frame) => {
+                    self.relay.handle_frame(listener, &frame);
+                    context.clusters[self.listener.cluster].census.counts.forwarded += 1;
+                }
+                ToListener::Greeting(mut greeting) => {
+                    greeting.report.is_upgraded &= is_upgraded;
                     self.greeter.get_or_insert(greeting.report.member.id);
                     let reply = listener.reply_to_greeting(*greeting)?;
                     self.to_dialer.push_back(ToDialer::Greeting(reply.into()));
@@ -182,11 +223,13 @@ impl Link {
             }
         }
 
-        // The listener also greets whenever its hosts or its layout change.
+        // The listener also greets whenever its hosts, its layout or the presence of a leader change.
         let listener = context.at(self.listener)?;
         let balancer = listener.balancer();
         if std::mem::replace(&mut self.seen_inputs, listener.inputs) != listener.inputs {
-            let state = balancer.established_layout().map(|it| (balancer.shard(), it.revision));
+            let state = balancer
+                .established_layout()
+                .map(|it| (balancer.shard(), it.revision, listener.has_route()));
             if std::mem::replace(&mut self.announced, state) != self.announced {
                 let greeting = self.greeter.and_then(|id| balancer.greeting(id));
                 self.to_dialer.extend(greeting.map(|it| ToDialer::Greeting(it.into())));

@@ -1,6 +1,12 @@
 //! A client's command, which follows redirections until a shard executes it.
+//!
+//! The command goes to a server's own port, where nothing is forwarded. A shard of release 1.1.0
+//! redirects it with `MOVED`. A newer one only says that the key is on another shard, and the client
+//! then goes to the owner that this shard's layout names.
 
 use model::request::Request;
+use model::response::Refusal;
+use model::shards::slot_of;
 use model::transaction::{Reply, Transaction};
 
 use crate::oracle::Violation;
@@ -42,26 +48,40 @@ impl Call {
             self.pending = clusters[self.cluster].submit(*now, request, rng);
             return Ok(None);
         };
-        let Some(result) = pending.poll_packed() else { return Ok(None) };
+        let Some(result) = pending.poll_result() else { return Ok(None) };
         self.pending = None;
         *replies += 1;
-        let Some(Reply::Error(error)) = &result else {
-            return Ok(Some(result.map_or(Ending::Unknown, Ending::Replied)));
-        };
-        let error = String::from_utf8_lossy(error);
-        let Some(owner) = error.strip_prefix("MOVED ").map(parse_redirection) else {
-            return match error.starts_with("OOM") || *may_lose_data {
-                true => Ok(Some(Ending::Unknown)),
-                false => Err(Violation::new("a move causes no errors", error.into_owned())),
-            };
+        let owner = match result {
+            Err(Refusal::OtherShard) => {
+                let layout = clusters[self.cluster].layout().expect("the cluster is a shard");
+                let (_, key) = self.transaction.keys().next().expect("only keys have owners");
+                layout.owner_of(slot_of(key)).hosts[0].client
+            }
+            Err(_) => return Ok(Some(Ending::Unknown)),
+            Ok(Reply::Error(error)) => {
+                let error = String::from_utf8_lossy(&error);
+                match error.strip_prefix("MOVED ").map(parse_redirection) {
+                    Some((_, owner)) => owner,
+                    None if error.starts_with("OOM") || *may_lose_data => {
+                        return Ok(Some(Ending::Unknown));
+                    }
+                    None => {
+                        return Err(Violation::new("a move causes no errors", error.into_owned()));
+                    }
+                }
+            }
+            Ok(reply) => return Ok(Some(Ending::Replied(reply))),
         };
         // In this scene, each cluster has a site of its own, with the same number.
-        self.cluster = Site::locate(owner.1).0;
+        self.cluster = Site::locate(owner).0;
         self.redirections += 1;
         match self.redirections {
             ..=MAX_REDIRECTIONS => Ok(None),
             _ if *may_lose_data => Ok(Some(Ending::Unknown)),
-            _ => Err(Violation::new("redirections lead to the owner", error.into_owned())),
+            _ => Err(Violation::new(
+                "redirections lead to the owner",
+                format!("{:?}", self.transaction),
+            )),
         }
     }
 }

@@ -35,7 +35,7 @@ use super::disk::Checkpoint;
 use super::form::{Operator, Progress};
 use super::network::{Network, STEP_MS};
 use super::request::request;
-use super::{SETTLING_LIMIT_MS, SETUP_LIMIT_MS, invariants, some_slots};
+use super::{SETTLING_LIMIT_MS, SETUP_LIMIT_MS, ShardCounts, invariants, some_slots};
 use crate::oracle::Violation;
 use noise::Noise;
 use queue::Queue;
@@ -43,8 +43,8 @@ use registers::Register;
 use states::States;
 use stream::Jobs;
 
-/// Plays the scene. Returns the number of replies and handovers that were checked.
-pub(super) fn play(network: Network) -> Result<usize, Violation> {
+/// Plays the scene.
+pub(super) fn play(network: Network) -> Result<ShardCounts, Violation> {
     let mut scene = Scene::new(network);
     scene.wait(1_000)?;
     scene.act(false)?;
@@ -54,7 +54,8 @@ pub(super) fn play(network: Network) -> Result<usize, Violation> {
         scene.network.may_lose_data = true;
         scene.act(true)?;
     }
-    Ok(scene.network.replies + scene.states.handovers)
+    scene.network.replies += scene.states.handovers;
+    Ok(scene.network.counts())
 }
 
 struct Scene {
@@ -78,7 +79,8 @@ struct Scene {
 impl Scene {
     fn new(mut network: Network) -> Scene {
         let message_bytes = *network.rng.pick(&[4096, 8192]);
-        network.deploy(&[false; 3], 3, message_bytes);
+        let placement = network.place_evenly(3);
+        network.deploy(&[false; 3], &placement, message_bytes);
         Scene {
             registers: Register::all(),
             queue: Queue::new(&mut network.rng),
@@ -177,7 +179,7 @@ impl Scene {
         Err(Violation::new("a restored shard can be readmitted", refusal))
     }
 
-    /// Waits until all moves and commands have ended, and checks that every slot is served.
+    /// Waits until all moves, upgrades and commands have ended, and checks that every slot is served.
     fn settle(&mut self) -> Result<(), Violation> {
         self.queue.is_stopping = true;
         self.jobs.is_stopping = true;
@@ -186,7 +188,7 @@ impl Scene {
             let is_idle = |scene: &Scene| {
                 scene.queue.is_idle()
                     && scene.jobs.is_idle()
-                    && (0..3).all(|shard| scene.layout(shard).moves.is_idle())
+                    && (0..3).all(|shard| invariants::is_at_rest(scene.layout(shard)))
             };
             if is_idle(self) && self.faults.is_empty() {
                 // This also makes each shard commit the entries that it has not applied yet.
@@ -200,7 +202,7 @@ impl Scene {
             }
         }
         let layouts = [0, 1, 2].map(|shard| self.layout(shard).to_string());
-        Err(Violation::new("the leaders finish or undo every move", layouts.join("\n")))
+        Err(Violation::new("the shards complete every move and upgrade", layouts.join("\n")))
     }
 
     fn wait(&mut self, time_ms: u64) -> Result<(), Violation> {

@@ -152,7 +152,7 @@ impl Queue {
         let keystore =
             network.clusters.iter().find(holds_queue).expect("every slot is served").keystore();
         let mut jobs = self.delivered.clone();
-        jobs.extend(stored_jobs(keystore, KEY));
+        jobs.extend(stored_jobs(keystore, 0, KEY));
         let mut counts = BTreeMap::<usize, usize>::new();
         jobs.into_iter().for_each(|job| *counts.entry(job).or_default() += 1);
         for (job, is_acknowledged) in self.pushed.iter().enumerate() {

@@ -145,10 +145,7 @@ impl Clients {
 
     /// Checks what the load balancers have written to the clients.
     pub(super) fn receive(&mut self, deployment: &mut Deployment) -> Result<(), Violation> {
-        let clusters = deployment.network.clusters.iter_mut();
-        let balancers = clusters.flat_map(|cluster| cluster.balancers.iter_mut().flatten());
-        let outputs = Vec::from_iter(balancers.flat_map(|it| std::mem::take(&mut it.to_clients)));
-        for output in outputs {
+        for output in deployment.network.take_client_outputs() {
             match output {
                 Output::Written(number, text) => self.handle_reply(number, &text, deployment)?,
                 Output::Closed(number, _) => self.clients[number].connect(number, None, deployment),
@@ -245,7 +242,7 @@ impl Clients {
         let mut jobs = self.delivered.clone();
         for cluster in deployment.live_clusters() {
             for tag in TAGS {
-                jobs.extend(invariants::stored_jobs(cluster.keystore(), &format!("{tag}jobs")));
+                jobs.extend(invariants::stored_jobs(cluster.keystore(), 0, &format!("{tag}jobs")));
             }
         }
         let lost = (0..self.pushed.len()).find(|job| self.pushed[*job] && !jobs.contains(job));

@@ -256,7 +256,7 @@ fn starts_for(goal: &Goal, layouts: &Layouts) -> Result<Vec<Phase>, String> {
     if matches!(goal, Goal::Drained(leaving) if holdings.keys().all(|id| leaving.contains(id))) {
         return Err("no shard would stay".to_owned());
     }
-    let plans = goal.plan(&holdings, false);
+    let plans = goal.plan(&holdings, false, layouts.values().all(|layout| layout.is_whole));
     plans.iter().try_for_each(|(id, plan)| layouts[id].check_targets(plan))?;
     Ok(plans.into_iter().map(|(id, plan)| Phase::Start(id, plan)).collect())
 }

@@ -31,14 +31,14 @@ mod disasters;
 mod ledger;
 
 use model::shards::balance::Goal;
-use model::shards::{ImportStage, Layout, ShardId, Transfer};
+use model::shards::{ImportStage, Layout, ShardId, Slots, Transfer};
 use raft::Time;
 
 use super::cluster::Cluster;
 use super::form::Progress;
 use super::links::Cut;
 use super::network::{Network, STEP_MS};
-use super::{SETTLING_LIMIT_MS, invariants, some_slots};
+use super::{SETTLING_LIMIT_MS, ShardCounts, invariants, some_slots};
 use crate::oracle::Violation;
 use backups::Backups;
 use clients::Clients;
@@ -52,11 +52,12 @@ const AUDIT_INTERVAL_US: Time = 100_000;
 /// No shard is added to a deployment of this size.
 const MAX_SHARDS: usize = 4;
 
-/// Plays the scene. Returns the number of replies that were checked.
-pub(super) fn play(mut network: Network) -> Result<usize, Violation> {
+/// Plays the scene.
+pub(super) fn play(mut network: Network) -> Result<ShardCounts, Violation> {
     let has_standby = [(); 3].map(|()| network.rng.chance(500));
     let owners = network.rng.between(2, 3) as usize;
-    network.deploy(&has_standby, owners, 4096);
+    let placement = network.place_evenly(owners);
+    network.deploy(&has_standby, &placement, 4096);
     let mut scene = Scene {
         disasters_left: network.rng.below(3),
         deployment: Deployment::new(network),
@@ -71,7 +72,7 @@ pub(super) fn play(mut network: Network) -> Result<usize, Violation> {
     (0..1_200 / STEP_MS).try_for_each(|_| scene.step())?;
     scene.act()?;
     scene.settle()?;
-    Ok(scene.deployment.network.replies)
+    Ok(scene.deployment.network.counts())
 }
 
 struct Scene {
@@ -117,7 +118,10 @@ impl Scene {
         self.persist("an interrupted removal can be undone", Command::cancel)?;
         self.clients.finish();
         self.await_that("every request gets a reply", |scene| scene.clients.are_finished())?;
-        self.await_that("the leaders finish or undo every move", Scene::is_idle)?;
+        self.await_that("the shards complete every move and upgrade", |scene| {
+            let mut layouts = scene.deployment.live_clusters().filter_map(Cluster::layout);
+            layouts.all(invariants::is_at_rest) && scene.deployment.is_current()
+        })?;
 
         self.deployment.network.clusters.iter_mut().for_each(Cluster::rewind);
         let Deployment { network, ledger, .. } = &self.deployment;
@@ -196,7 +200,8 @@ impl Scene {
         let is_empty = |id: &ShardId| known.slots.slots_of(*id).is_empty();
         let rng = &mut deployment.network.rng;
         let (any, empty) = (*rng.pick(&ids), ids.iter().copied().find(is_empty));
-        let slots = some_slots(rng);
+        let databases = if rng.chance(300) { Slots::of_database(1) } else { Slots::default() };
+        let slots = &some_slots(rng) | &databases;
         let gather = |to| Goal::Gathered(Transfer { to, slots });
         self.operators[index] = Some(match (rng.below(12), empty) {
             // One operator removes an empty shard while the other moves slots to it.
