@@ -150,8 +150,6 @@ fn follow_divides_the_writes_of_one_server_among_shards() {
 
     target.flush();
     target.ask_each("FUNCTION FLUSH");
-    let of_database = format!("migrate --follow --from {}/3", url_of(source.address));
-    target.home.store(&of_database).expect(1).complains("shards have only database 0");
     let following = target.follow(source.address);
     let mut theirs = log_in(source.address);
     play(
@@ -164,6 +162,31 @@ fn follow_divides_the_writes_of_one_server_among_shards() {
     play(&mut theirs, "RENAME a b");
     following
         .ends(1, &["RENAME on `a` and `b`, which belong to different shards", "do not switch"]);
+}
+
+#[test]
+fn follow_sends_each_whole_database_to_its_shard() {
+    let options = ["--requirepass", PASSWORD, "--repl-diskless-sync-delay", "0"];
+    let Some(source) = Stock::start_redis(&options) else { return };
+    let target = Target::start(2, 1);
+    for (db, shard) in [(1, 1), (2, 2), (3, 2)] {
+        target.home.store(&format!("shards move --database {db} --to {shard}")).expect(0);
+    }
+    let mut theirs = log_in(source.address);
+    play(&mut theirs, "MSET a 0 b 0; SELECT 1; MSET a 1 b 1; SELECT 2; SET a 2 EX 9000; SET b 2");
+    let following = target.follow(source.address);
+    play(&mut theirs, "RENAME b c; MOVE c 3; SWAPDB 2 3; SELECT 1; FLUSHDB; RPUSH jobs x");
+    switch(following);
+    let mut ours = log_in(target.shards[0]);
+    ours.expect(&[("SELECT 1", "+OK"), ("KEYS *", "[jobs]"), ("SELECT 2", "+OK")]);
+    ours.expect(&[("KEYS *", "[c]"), ("SELECT 3", "+OK"), ("KEYS *", "[a]")]);
+    assert!((8000..=9000).contains(&ours.ask("TTL a")[1..].parse::<u64>().unwrap()));
+    assert_eq!(target.ask_each("DBSIZE"), [":1", ":1"]);
+
+    target.flush();
+    let following = target.follow(source.address);
+    play(&mut theirs, "SWAPDB 1 2");
+    following.ends(1, &["SWAPDB on the databases 1 and 2", "do not switch"]);
 }
 
 #[test]

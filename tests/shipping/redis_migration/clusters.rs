@@ -73,8 +73,7 @@ fn migrate_divides_the_keys_of_a_server_or_file_among_the_shards() {
     let home = start("--shards 2");
     let migrate = format!("migrate --from {}", original.url());
     play(&mut original.redis, "SELECT 1; SET elsewhere 1");
-    for options in ["--follow", "--overwrite"] {
-        let ended = home.store(&format!("{migrate} {options}"));
-        ended.expect(1).says("1 in databases that the cluster does not have");
-    }
+    home.store(&migrate).expect(0);
+    assert_filled(home.lb);
+    Redis::open(home.lb).unwrap().expect(&[("SELECT 1", "+OK"), ("GET elsewhere", "1")]);
 }
