@@ -107,7 +107,8 @@ impl Watcher {
         // Resolve `$` only once. A retried poll would resolve it at a later position and skip
         // events.
         if read.has_unresolved_ids() {
-            read.resolve_ids(self.events(&EventsPoll::default()).await?.through);
+            let latest = EventsPoll { db: read.poll().db, ..EventsPoll::default() };
+            read.resolve_ids(self.events(&latest).await?.through);
         }
         let mut poll = read.poll();
         if let Some(last) = self.last_read.take().filter(|last| read.reads_same_events(&last.0)) {

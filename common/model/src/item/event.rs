@@ -15,7 +15,8 @@ use std::fmt;
 use super::view::ItemType;
 
 /// The name of the cluster setting that holds the difference between revisions and log indexes. It
-/// is not set by operators, but when a cluster is restored or recovered.
+/// is not set by operators, but when a cluster is restored or recovered. The arrival of a database
+/// at a shard can raise the difference [further](crate::settings::ClusterSettings::revision_offset).
 pub const REVISION_OFFSET: &str = "revision-offset";
 
 /// A position in the sequence of all events, formatted as `REVISION-NUMBER`.

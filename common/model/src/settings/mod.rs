@@ -12,6 +12,7 @@
 //! certificates are exceptions: a node's own files always apply on that node, so no
 //! setting can open a port that the node's options have restricted.
 
+mod arrivals;
 mod catalog;
 pub mod directives;
 mod eviction;
@@ -32,6 +33,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+pub use arrivals::{DATABASE_ARRIVALS, presumed_last_revision};
 pub use catalog::*;
 pub use directives::setting_for;
 pub use eviction::{EvictionOrder, EvictionPolicy};
@@ -45,6 +47,7 @@ pub use sharding::{SHARD_LAYOUT, backup_place_of_shard};
 pub use user::{MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS, UNHASHED_USERS};
 pub use users::{ACL_USER, DEFAULT_USER, DELETED_USER, OLD_PASSWORD, USER};
 pub use vacancy::EXPECTED_AS_SHARD;
+pub(crate) use vacancy::VACANT_LAYOUT;
 pub use values::{Class, KeyspaceEvents, Prefixes, RequiredTls};
 
 /// The setting that records a switchover in progress, which replaces the current voters with other
@@ -159,6 +162,7 @@ impl Change {
                 }
                 (Some(user), Some(_)) => format!("user set {user}"),
                 _ if name == SHARD_LAYOUT => "change of the shard layout".to_owned(),
+                _ if name == DATABASE_ARRIVALS => "arrival of a database".to_owned(),
                 (_, None) if name == SWITCHOVER => "end of the switchover".to_owned(),
                 (_, Some(to)) if name == SWITCHOVER => format!("switchover {to}"),
                 (_, None) => format!("config unset {name}"),

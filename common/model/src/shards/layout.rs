@@ -204,6 +204,11 @@ impl Layout {
         db != 0 || self.is_whole
     }
 
+    /// Iterates over the whole databases whose slots are among `slots`.
+    pub fn whole_databases_in<'a>(&self, slots: &'a Slots) -> impl Iterator<Item = Db> + use<'a> {
+        (self.is_whole && slots.contains(0)).then_some(0).into_iter().chain(slots.databases())
+    }
+
     /// Returns the grants of this shard's own slots.
     pub fn own_grants(&self) -> Vec<Grant> {
         self.slots.grants().iter().filter(|grant| grant.shard == self.own).copied().collect()
@@ -212,8 +217,7 @@ impl Layout {
     /// Returns the ranges of the numbers of the whole databases that the shard `id` owns.
     pub fn databases_of(&self, id: ShardId) -> Vec<SlotRange> {
         let slots = self.slots.slots_of(id);
-        let first = (self.is_whole && slots.contains(0)).then_some(0);
-        let numbers = first.into_iter().chain(slots.databases()).map(SlotRange::single);
+        let numbers = self.whole_databases_in(&slots).map(SlotRange::single);
         Slots::from_iter(numbers).ranges().to_vec()
     }
 

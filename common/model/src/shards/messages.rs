@@ -101,6 +101,10 @@ pub enum Body {
         /// The source's Unix time after the handover. The target waits until its own clock has
         /// reached this time, so that keys that have expired on the source cannot reappear.
         unix_ms: u64,
+        /// The source's newest revision, if the slots include a whole database. The target
+        /// continues with higher ones, so that no watch of that database resumes there.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        revision: Option<u64>,
     },
     /// Carries the [unacknowledged pops](crate::commands::UnackedPop) of the moved slots. The final
     /// reply is [`Answer::Done`] or [`Answer::Declined`].

@@ -19,7 +19,7 @@ use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, entry_fields, integer, strea
 use model::item::{Event, EventId, Events};
 use model::limits::{MAX_READ_REPLY_BYTES, MAX_REPLY_BYTES, MAX_WATCHED_PREFIXES};
 use model::request::poll::{EventsPoll, EventsReply};
-use model::request::watch::{ListItems, Page, narrow_prefix};
+use model::request::watch::{ListItems, Page, SPREAD_DATABASE, narrow_prefix};
 use model::transaction::{REPLY_TOO_LARGE, Reply, ReplyEncoding, Transaction};
 
 use super::encode::put_number;
@@ -332,6 +332,10 @@ impl ListingReply {
         } else {
             Page::from_reply(&answer).ok_or(answer)?
         };
+        // A page that was merged from several shards has no revision to continue from.
+        if page.revision == 0 {
+            return Err(SPREAD_DATABASE);
+        }
 
         // Hold a later page back until all events up to its revision have been added.
         let end = EventId::end_of(page.revision);

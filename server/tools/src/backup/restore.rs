@@ -533,7 +533,7 @@ pub fn first_entry(
     let index = keystore.applied() + 1;
     let stamp = Stamp { version: first_entry_format(keystore, fork.is_some()), ..keystore.stamp() };
     let settings = keystore.settings();
-    let used = index.saturating_add(settings.get(REVISION_OFFSET).unwrap_or(0));
+    let used = index.saturating_add(settings.revision_offset());
     let by_clock = Some(unix_ms.saturating_mul(1000)).filter(|offset| *offset > used);
     let offset = by_clock.unwrap_or(used.saturating_add(FALLBACK_REVISIONS));
     let mut change = Change::of(Source::Membership, REVISION_OFFSET, Some(offset.to_string()));

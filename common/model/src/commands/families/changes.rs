@@ -11,6 +11,7 @@ use crate::commands::draft::{CHANGES_PREFIX, CommandResult, Draft, Reply};
 use crate::commands::errors::NO_PERMISSION;
 use crate::commands::spec::{FULL_PERMISSIONS, INTERNAL, NO_KEY, STANDALONE, Spec};
 use crate::item::{Event, EventKind, Events, ItemType};
+use crate::request::watch::SPREAD_DATABASE;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("changes.poll", -4, NO_KEY, reject_in_transaction).with(STANDALONE | INTERNAL),
@@ -68,6 +69,9 @@ fn reject_in_transaction(_: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
 pub(super) fn stream_info(draft: &mut Draft<'_>, prefix: &[u8]) -> CommandResult {
     let prefix = draft.scope().narrow_prefix(prefix).ok_or(NO_PERMISSION)?;
     let db = draft.client_db();
+    if draft.shard_layout().is_some_and(|it| it.forwards() && !it.is_whole(db.into())) {
+        return Err(SPREAD_DATABASE);
+    }
     let summary = draft.history(prefix);
     let id = |id: &dyn ToString| Reply::bulk(id.to_string());
     let entry = |encoded: &[u8]| {

@@ -33,9 +33,9 @@ use super::unacked::{UNACKED, UnackedPop};
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::spec::{ADMIN, ANY_KEY, AT_LEADER, FULL_PERMISSIONS, INTERNAL, NO_KEY, Spec};
 use crate::item::CHANNELS_DB;
-use crate::settings::{CLUSTER_CLIENTS, SHARD_LAYOUT};
+use crate::settings::{CLUSTER_CLIENTS, DATABASE_ARRIVALS, SHARD_LAYOUT, presumed_last_revision};
 use crate::shards::messages::Answer;
-use crate::shards::{Contents, Layout};
+use crate::shards::{Contents, Layout, Slots};
 use crate::version::FORWARDING;
 
 /// The name of the command that reads the layout.
@@ -99,8 +99,21 @@ fn set(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     }
     Layout::check_change(old.as_deref(), new.as_ref(), || contents(draft, forwards))
         .map_err(refuse)?;
+    // An operator has accepted the loss of these databases, or of the shard that had them.
+    if let Some((old, new)) = old.filter(|it| it.is_established() && it.forwards()).zip(new) {
+        let last_revision = presumed_last_revision(draft.now_ms().cast_unsigned());
+        record_arrival(draft, (&new, &(&new.held_slots() - &old.held_slots())), last_revision);
+    }
     store_layout(draft, &json, forwards);
     Ok(Reply::OK)
+}
+
+/// Records that the transaction gives slots to the shard. See
+/// [`with_arrival`](crate::settings::ClusterSettings::with_arrival) for the arguments.
+pub(super) fn record_arrival(draft: &mut Draft<'_>, gain: (&Layout, &Slots), last_revision: u64) {
+    if let Some(value) = draft.settings().with_arrival(gain, draft.revision() + 1, last_revision) {
+        draft.configure(DATABASE_ARRIVALS, &value);
+    }
 }
 
 /// Replaces the layout with `json`. `forwards` is whether the new layout

@@ -26,13 +26,16 @@ impl PollReply {
     /// Converts the answer to a reply.
     pub fn into_reply(self) -> Reply {
         match self {
-            PollReply::Events(answer) => Array(vec![
-                Bulk(answer.encoded),
-                encode_id(answer.through),
-                Boolean(answer.is_current),
-                encode_id(answer.at_risk_before),
-                Bulk(answer.cluster),
-            ]),
+            PollReply::Events(answer) => {
+                let parts = [
+                    Bulk(answer.encoded),
+                    encode_id(answer.through),
+                    Boolean(answer.is_current),
+                    encode_id(answer.at_risk_before),
+                    Bulk(answer.cluster),
+                ];
+                Array(parts.into_iter().chain(answer.is_shard.then_some(Boolean(true))).collect())
+            }
             PollReply::TooOld(TooOld { oldest }) => Reply::error(format!(
                 "TOOOLD {oldest} is the oldest id that a watch can resume after: list the items \
                  again, or raise the setting history-size"
@@ -77,7 +80,8 @@ impl EventsReply {
     /// Decodes a reply. Returns `None` if it is malformed or an error, such as [`TooOld`].
     pub fn from_reply(reply: &Reply) -> Option<EventsReply> {
         let Array(parts) = reply else { return None };
-        let [events, through, Boolean(is_current), at_risk, Bulk(cluster), ..] = &parts[..] else {
+        let [events, through, Boolean(is_current), at_risk, Bulk(cluster), rest @ ..] = &parts[..]
+        else {
             return None;
         };
         Some(EventsReply {
@@ -86,6 +90,7 @@ impl EventsReply {
             is_current: *is_current,
             at_risk_before: decode_id(at_risk)?,
             cluster: cluster.clone(),
+            is_shard: matches!(rest, [Boolean(true), ..]),
         })
     }
 }

@@ -175,6 +175,9 @@ pub struct EventsReply {
     pub at_risk_before: EventId,
     /// The cluster's ID. Revisions of different clusters are not comparable.
     pub cluster: Bytes,
+    /// Whether the cluster is a shard. If an earlier answer came from another cluster, the watched
+    /// database may then have moved.
+    pub is_shard: bool,
 }
 
 impl EventsReply {

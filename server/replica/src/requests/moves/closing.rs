@@ -19,8 +19,10 @@ use model::collections::types::{CollectionType, Hash};
 use model::commands::{IN_DOUBT_AFTER, UNACKED, UnackedPop};
 use model::item::CHANNELS_DB;
 use model::request::settlements::Settlements;
+use model::settings::{DATABASE_ARRIVALS, presumed_last_revision};
 use model::shards::messages::{Answer, Body};
 use model::shards::{Export, Layout, Slots};
+use model::transaction::{Edit, Effect};
 use raft::{Index, Time};
 
 use super::log::Log;
@@ -70,7 +72,12 @@ impl Closing {
             Closing::Activating => {
                 let (number, unix_ms) =
                     (export.handed_over_at?, log.local.stamp(log.now)?.unix_ms());
-                match mailbox.ask(|| Body::Activate { slots: slots.clone(), number, unix_ms })? {
+                let keystore = &log.local.keystore;
+                let revision = (layout.whole_databases_in(slots).next())
+                    .map(|_| keystore.history().revision_of(keystore.applied()));
+                let activate =
+                    || Body::Activate { slots: slots.clone(), number, unix_ms, revision };
+                match mailbox.ask(activate)? {
                     Answer::Done => Closing::Forwarding { since: now_us, sent: Vec::new() },
                     Answer::Declined => {
                         Closing::Ended { returned: slots.clone(), activated_at_ms: 0 }
@@ -114,7 +121,7 @@ impl Closing {
                 return None;
             }
             Closing::Ended { returned, activated_at_ms } => {
-                return finish(export, returned, *activated_at_ms, log);
+                return finish(layout, export, returned, *activated_at_ms, log);
             }
         };
         self.advance(layout, export, mailbox, log)
@@ -124,6 +131,7 @@ impl Closing {
 /// Proposes the entry that ends the attempt, and returns its index. See [`Closing::Ended`] for the
 /// arguments.
 fn finish(
+    layout: &Layout,
     export: &Export,
     returned: &Slots,
     activated_at_ms: u64,
@@ -139,6 +147,12 @@ fn finish(
     }
     // `revision` is the index that the proposed entry will have.
     let revision = log.local.node.last_index() + 1;
+    // The target may have served watches of the databases that return.
+    let (settings, last) = (log.local.keystore.settings(), presumed_last_revision(stamp.unix_ms()));
+    if let Some(value) = settings.with_arrival((layout, returned), revision, last) {
+        let edit = Edit::Configure(value.as_bytes());
+        Effect { db: CHANNELS_DB, key: DATABASE_ARRIVALS.as_bytes(), edit }.encode(&mut changes);
+    }
     log.change_layout_after(stamp, changes, |layout| {
         layout.moves.export = None;
         layout.moves.discard(&(&delivered - &layout.held_slots()));

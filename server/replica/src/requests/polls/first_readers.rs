@@ -11,6 +11,7 @@ use model::settings::{Change, Source, TRACKED, WATCHED};
 use model::transaction::Transaction;
 use raft::Term;
 
+use super::watches::obstacle;
 use crate::requests::job::{Job, Step};
 use crate::requests::local::{LocalState, Now};
 
@@ -40,8 +41,7 @@ impl FirstReaders {
             return Ok(job);
         }
         if !history.awaits_watch(|| local.version())
-            || !begins_watch(&job)
-            || local.shard_layout().is_some()
+            || watched_database(&job).is_none_or(|db| obstacle(&local.keystore, db).is_some())
         {
             return Ok(job);
         }
@@ -73,16 +73,18 @@ fn propose(
     Ok(())
 }
 
-/// Returns whether the batch gives its client a position from which to watch.
+/// Returns the database for which the batch gives its client a position to watch from, if any.
 #[inline]
-fn begins_watch(job: &Job) -> bool {
-    matches!(job.poll(), Some(Poll::Events(_)))
-        || job.only_transaction().is_some_and(|it| lists_for_watch(it) || describes_changes(it))
-}
-
-/// A listing without values is not followed by a watch.
-fn lists_for_watch(transaction: &Transaction) -> bool {
-    matches!(ListItems::from_transaction(transaction), Some(Ok(list)) if !list.skips_values)
+fn watched_database(job: &Job) -> Option<u8> {
+    if let Some(Poll::Events(poll)) = job.poll() {
+        return Some(poll.db);
+    }
+    let transaction = job.only_transaction()?;
+    match ListItems::from_transaction(transaction) {
+        // A listing without values is not followed by a watch.
+        Some(list) => list.ok().filter(|list| !list.skips_values).map(|list| list.db),
+        None => describes_changes(transaction).then(|| transaction.parts().db),
+    }
 }
 
 /// Returns whether the transaction is `XINFO STREAM changes:PREFIX`.

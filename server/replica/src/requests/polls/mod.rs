@@ -23,7 +23,7 @@ mod watches;
 
 use cluster::forward::AttemptOutcome;
 use model::request::poll::Poll;
-use model::response::Refusal;
+use model::request::watch::SPREAD_DATABASE;
 use raft::Time;
 
 use super::forwarding::Forwarding;
@@ -33,7 +33,7 @@ use changes::Changes;
 use channels::Channels;
 use first_readers::FirstReaders;
 use waiters::Waiters;
-use watches::Watches;
+use watches::{Obstacle, Watches, obstacle};
 
 #[derive(Default)]
 pub(super) struct Polls {
@@ -61,9 +61,11 @@ impl Polls {
         }
         let deadline = now.mono_us + poll.wait().as_micros() as Time;
         match poll {
-            // A watch would silently miss the changes on all other shards.
-            Poll::Events(_) if local.shard_layout().is_some() => job.abandon(Refusal::Sharded),
-            Poll::Events(poll) => self.watches.add(job, poll, deadline),
+            Poll::Events(poll) => match obstacle(&local.keystore, poll.db) {
+                None => self.watches.add(job, poll, deadline),
+                Some(Obstacle::Spread) => job.finish_with(&SPREAD_DATABASE),
+                Some(Obstacle::Refused(why)) => job.abandon(why),
+            },
             Poll::Keys(poll) => return Err(self.waiters.add(now, local, job, &poll, deadline)),
             Poll::Messages(poll) => self.channels.add(job, &poll, deadline),
             Poll::Changes(poll) => self.changes.add(job, poll, deadline),

@@ -8,6 +8,7 @@
 //! - Its deadline passes.
 //! - Its cursor is *at risk*, that is, about to fall out of the history.
 //! - The leader changes, or this server becomes able or unable to serve reads.
+//! - Its database leaves this shard or is spread, which adds a gap to the history.
 //!
 //! **Invariant.** No event up to [`Watches::seen`] matches a waiting poll. A woken poll can
 //! therefore resume from there, and waiting has no per-poll cost.
@@ -23,7 +24,8 @@ use std::ops::Bound::{Included, Unbounded};
 use bytes::Bytes;
 use model::item::{Event, EventId};
 use model::limits::MAX_POLLS;
-use model::request::poll::{EventsPoll, EventsReply, PollReply};
+use model::request::poll::{EventsPoll, EventsReply, PollReply, TooOld};
+use model::response::Refusal;
 use model::transaction::Reply;
 use raft::{NodeId, Time};
 use state::keystore::{Excerpt, Keystore, common_prefix};
@@ -31,6 +33,7 @@ use state::keystore::{Excerpt, Keystore, common_prefix};
 use super::table::{Parked, Table};
 use crate::requests::job::{Job, Jobs};
 use crate::requests::local::{LocalState, Node, Now};
+use crate::requests::placement::refusal_of_database;
 
 /// The work budget of one turn, expressed as the bytes that could be copied in that time. It
 /// amounts to a fraction of a millisecond, so that watchers delay no write for longer.
@@ -49,6 +52,24 @@ const DUE_PER_TURN: usize = 32;
 const NO_HISTORY: Reply = Reply::static_error(
     "ERR this cluster keeps no history for watches: raise the setting history-size",
 );
+
+/// The reason why a shard does not serve the watches of a database.
+pub(super) enum Obstacle {
+    /// A watch would silently miss the changes on all other shards.
+    Spread,
+    Refused(Refusal),
+}
+
+/// Returns why this cluster does not serve the watches of `db`, if it does not.
+#[inline]
+pub(super) fn obstacle(keystore: &Keystore, db: u8) -> Option<Obstacle> {
+    let layout = keystore.settings().shard_layout()?;
+    if keystore.settings().is_vacant() {
+        return Some(Obstacle::Refused(Refusal::Sharded));
+    }
+    let refused = refusal_of_database(layout, db.into()).map(Obstacle::Refused);
+    refused.or_else(|| (!layout.is_whole(db.into())).then_some(Obstacle::Spread))
+}
 
 /// The watch polls at this server.
 #[derive(Default)]
@@ -193,6 +214,20 @@ impl Watches {
         cluster: &Bytes,
     ) -> usize {
         let Watch { request, cursor } = &mut watch.poll;
+        // The layout may have changed since the poll arrived.
+        if let Some(obstacle) = obstacle(keystore, request.db) {
+            let too_old = PollReply::TooOld(TooOld { oldest: *cursor });
+            match obstacle {
+                // The load balancer asks the new owner, which knows where a watch can resume.
+                Obstacle::Refused(_) if watch.job.batch.layout_version != 0 => {
+                    watch.job.finish_in_part();
+                }
+                Obstacle::Refused(_) | Obstacle::Spread => {
+                    watch.job.finish_with(&too_old.into_reply());
+                }
+            }
+            return REPLY_COST_BYTES;
+        }
         let from = if request.prefixes.is_empty() { keystore.history_end() } else { *cursor };
         let (reply, work) = match keystore.excerpt(request, from) {
             _ if keystore.history().limit_bytes() == 0 => (NO_HISTORY, 0),
@@ -208,7 +243,9 @@ impl Watches {
                 }
                 let encoded = encoded.into();
                 let cluster = cluster.clone();
-                let events = EventsReply { encoded, through, is_current, at_risk_before, cluster };
+                let is_shard = keystore.settings().shard_layout().is_some();
+                let events =
+                    EventsReply { encoded, through, is_current, at_risk_before, cluster, is_shard };
                 (PollReply::Events(events).into_reply(), work)
             }
         };

@@ -14,6 +14,7 @@ use model::item::{Db, EventKind, Stamp, step_of};
 use model::message::Audience;
 use model::operation::{NewValue, Operation, Outcome, Target, packed_keys};
 use model::response::MissReason;
+use model::settings::SHARD_LAYOUT;
 use model::shards::Layout;
 use model::transaction::{Edit, Effect, Swap};
 
@@ -55,15 +56,14 @@ impl Dataset {
     #[cold]
     pub(super) fn set_setting(&mut self, name: &[u8], value: &[u8]) {
         let index = self.keyspace.position.applied;
-        let held_slots = |data: &Dataset| data.settings.shard_layout().map(Layout::held_slots);
-        let before = held_slots(self);
+        let before =
+            self.settings.shard_layout().filter(|_| name == SHARD_LAYOUT.as_bytes()).cloned();
         Arc::make_mut(&mut self.settings).set_by_client(index, name, value);
         self.apply_settings();
-
-        // This shard's history will not show later changes to the slots that it has lost. Record a
-        // gap, so that tracking clients drop their caches.
-        if before.zip(held_slots(self)).is_some_and(|(before, now)| !(&before - &now).is_empty()) {
-            self.feeds.history.add_database_gap(0);
+        if let Some((before, now)) = before.zip(self.settings.shard_layout()) {
+            let databases =
+                interrupted_databases(&before, now, self.settings.serves_cluster_clients());
+            databases.into_iter().for_each(|db| self.feeds.history.add_database_gap(db as u8));
         }
     }
 
@@ -239,6 +239,24 @@ impl Dataset {
         self.keyspace.position.sum.subtract(sum);
         self.keyspace.sums.subtract(db, due, sum);
     }
+}
+
+/// Returns the databases that need a gap in the history when a shard's layout changes. The gap ends
+/// their watches, and makes tracking clients drop their caches.
+fn interrupted_databases(before: &Layout, now: &Layout, serves_cluster_clients: bool) -> Vec<Db> {
+    let [held_before, held_now] = [before, now].map(Layout::held_slots);
+    // The history will not show later changes to the slots that the shard has lost.
+    let mut slots = &held_before - &held_now;
+    let mut has_hash_slots = !slots.hash_slots().is_empty();
+    if before.is_established() && before.forwards() {
+        // A forwarded client may get a reply from the new owner of a slot before its port has seen
+        // the former owner's gap.
+        let gained = &held_now - &held_before;
+        has_hash_slots |= !serves_cluster_clients && !gained.hash_slots().is_empty();
+        has_hash_slots |= before.is_whole && !now.is_whole && held_now.contains(0);
+        slots = &slots | &gained;
+    }
+    has_hash_slots.then_some(0).into_iter().chain(slots.databases()).collect()
 }
 
 // Swapping databases (see `items/databases.rs`). The cost grows only with the number of locks.

@@ -119,8 +119,8 @@ impl Target<'_, '_> {
             Body::Copy { number, last_token, is_final, .. } => {
                 self.copy(*number, *last_token, *is_final, data)
             }
-            Body::Activate { slots, number, unix_ms } => {
-                Ok(self.activate(slots, *number, *unix_ms))
+            Body::Activate { slots, number, unix_ms, revision } => {
+                Ok(self.activate(slots, *number, *unix_ms, revision.unwrap_or(0)))
             }
             Body::Pops if self.stage() == Some(ImportStage::Serving) => {
                 unacked::adopt(self.draft, data, &ADOPTED).map(|()| Answer::Done)
@@ -286,9 +286,9 @@ impl Target<'_, '_> {
         Ok(Answer::Copied { outdated: progress.outdated })
     }
 
-    /// Handles `Activate`. `number` is the sequence number of the source's last `Copy`, and
-    /// `unix_ms` is the source's time after the handover.
-    fn activate(&mut self, slots: &Slots, number: u64, unix_ms: u64) -> Answer {
+    /// Handles `Activate`. `number` is the sequence number of the source's last `Copy`.
+    /// `unix_ms` and `revision` are the source's time and revision after the handover.
+    fn activate(&mut self, slots: &Slots, number: u64, unix_ms: u64, revision: u64) -> Answer {
         let epoch = self.message.epoch;
         if self.stage() == Some(ImportStage::Prepared) && self.progress().number == number {
             // Wait for this clock to catch up, or keys that expired on the source could reappear.
@@ -298,6 +298,7 @@ impl Target<'_, '_> {
             self.set_stage(ImportStage::Serving);
             // `revision() + 1` is the index of this transaction's own log entry.
             self.layout.acquire(slots, epoch, self.draft.revision() + 1);
+            shards::record_arrival(self.draft, (&self.layout, slots), revision);
             self.layout.moves.moved_at_ms = self.unix_ms();
             self.layout.moves.activation = Some((epoch, self.unix_ms()));
             return Answer::Done;

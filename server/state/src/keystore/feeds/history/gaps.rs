@@ -9,7 +9,8 @@
 //! ... 41-0 set config/a | 42-0 expire cache/0 ... | gap: cache/4 ... cache/9 | 43-0 set config/b
 //! ```
 //!
-//! A swap of large databases is also a gap, which covers all of their keys.
+//! A swap of large databases is also a gap, which covers all of their keys. So is a change of the
+//! slots that a shard holds.
 //!
 //! **Invariant.** A watch continues past a gap only if none of the gap's events can match the
 //! watch.

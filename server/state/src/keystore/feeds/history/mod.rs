@@ -20,7 +20,7 @@ mod retention;
 mod staged;
 mod versions;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -68,6 +68,8 @@ pub struct History {
     next: EventId,
     /// The offset that is added to an entry's index to get its revision.
     offset: u64,
+    /// The revision at which each database that was once on another shard has last arrived.
+    arrivals: BTreeMap<Db, u64>,
     gaps: Vec<Arc<Gap>>,
     /// The id at which the current burst began, if that was in the middle of an entry. A *burst* is
     /// either the expiries of one entry or its other events (see `gaps.rs`).
@@ -293,8 +295,8 @@ impl History {
         position: &Position,
         garbage: &mut Garbage,
     ) {
-        self.offset = settings.get(REVISION_OFFSET).unwrap_or(0);
-        if self.oldest.revision < self.offset {
+        let old_offset = std::mem::replace(&mut self.offset, settings.revision_offset());
+        if self.oldest.revision < settings.get(REVISION_OFFSET).unwrap_or(0) {
             // The positions in this history were issued by the cluster that this one replaces. That
             // cluster may have had later events that are missing here, so start with an empty
             // history.
@@ -303,7 +305,11 @@ impl History {
             let oldest = EventId::end_of(self.revision_of(position.applied));
             let new = History { offset, local_limit_bytes, retention, ..History::after(oldest) };
             std::mem::replace(self, new).discard(garbage);
+        } else if old_offset < self.offset {
+            // A database has arrived from another shard. The rest of the entry gets the new revision.
+            self.next = EventId { revision: self.revision_of(position.applied), number: 0 };
         }
+        self.arrivals = settings.arrival_revisions();
         self.defers_hashes = position.semantics().defers_hash_events;
         self.max_value_bytes = settings.get(MAX_ITEM_SIZE).unwrap_or(DEFAULT_MAX_VALUE_BYTES);
         self.configure_retention(settings, position.version, garbage);
@@ -411,11 +417,12 @@ impl History {
 
     /// Returns the oldest position after which the history has all events that match `poll`.
     fn oldest_for(&self, poll: &EventsPoll) -> EventId {
+        let arrival = self.arrivals.get(&poll.db.into()).map_or_default(|it| EventId::end_of(*it));
         if !self.has_values() {
-            return self.after_newest_entry();
+            return self.after_newest_entry().max(arrival);
         }
         let gaps = self.gaps_after(self.oldest).filter(|gap| gap.may_match(poll));
-        gaps.last().map_or(self.oldest, |gap| gap.last)
+        gaps.last().map_or(self.oldest, |gap| gap.last).max(arrival)
     }
 
     /// Computes the summary that `XINFO STREAM` reports. At most a default-sized history is
