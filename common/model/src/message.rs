@@ -137,13 +137,17 @@ impl<'a> Message<'a> {
             .then_some(Omission(self.payload))
     }
 
-    /// Returns whether subscribers on other shards receive this message. Shard channels and
-    /// keyspace notifications stay within their shard.
-    pub fn reaches_other_shards(&self) -> bool {
-        let is_notification = |start: &[u8]| self.channel.starts_with(start);
-        self.audience == Audience::Channel
-            && !is_notification(b"__keyspace@")
-            && !is_notification(b"__keyevent@")
+    /// Returns whether subscribers on other shards receive this message. In a deployment that
+    /// `serves_cluster_clients`, shard channels and the keyspace notifications of database 0 stay
+    /// within their shard, as in a Redis Cluster.
+    pub fn reaches_other_shards(&self, serves_cluster_clients: bool) -> bool {
+        let starts_with = |start: &[u8]| self.channel.starts_with(start);
+        match self.audience {
+            Audience::Port => false,
+            Audience::Channel | Audience::Shard if !serves_cluster_clients => true,
+            Audience::Channel => !starts_with(b"__keyspace@0__") && !starts_with(b"__keyevent@0__"),
+            Audience::Shard => false,
+        }
     }
 
     /// Returns whether this is a keyspace notification that a Redis replica would not send. Only a

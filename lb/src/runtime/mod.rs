@@ -30,6 +30,7 @@ use cluster::ids::{ClusterId, FolderId};
 use cluster::json::Json;
 use cluster::status::NodeKind;
 use frontend::channels::Channels;
+use frontend::tracking::Tracker;
 use frontend::{Access, DRAIN_TIMEOUT, LATE_REPLY_TIMEOUT, Listener, PortConfig, usage};
 use model::limits::PROBE_TIMEOUT;
 use model::limits::REPORT_INTERVAL;
@@ -191,7 +192,7 @@ async fn serve(
     let _rotating = dir.is_some().then(|| AbortOnDropHandle::new(tokio::spawn(rotating)));
 
     let reach = IsolationWatch::new(&port_config);
-    let channels = port_config.channels.clone();
+    let (channels, tracker) = (port_config.channels.clone(), port_config.tracker.clone());
     let listening = Listener::serve(listener, port_config, port.clone(), shutdown.clone());
     ready();
 
@@ -201,6 +202,7 @@ async fn serve(
         master_watch: None,
         shard_links,
         channels,
+        tracker,
         state: LbState::Live,
         process,
         balancer,
@@ -238,6 +240,7 @@ struct EventLoop {
     master_watch: Option<MasterWatch>,
     shard_links: ShardLinks,
     channels: Channels,
+    tracker: Tracker,
     state: LbState,
     /// The random id of this process, as sent in its `Hello`.
     process: u64,
@@ -434,6 +437,11 @@ impl EventLoop {
         self.channels.set_replica(balancer.is_shard_replica());
         let (settings, are_newest) = balancer.cluster_settings();
         let settings = Arc::clone(settings);
+        self.channels.set_cluster_clients(settings.serves_cluster_clients());
+        self.tracker.set_layout(
+            balancer.established_layout().map(|it| &**it),
+            settings.serves_cluster_clients(),
+        );
         self.port.set_holds_clients(balancer.holds_clients());
         if balancer.update_directory() {
             self.port.forwarder.set_directory(self.started.elapsed(), balancer.directory());

@@ -329,6 +329,11 @@ impl RedisDecoder {
         self.state.tracking.as_ref().map(|it| &it.options)
     }
 
+    /// Returns the database that is selected after the commands decoded so far.
+    pub(crate) fn database(&self) -> u8 {
+        self.state.profile.db
+    }
+
     /// Returns whether the client has an open `MULTI` or watched keys.
     pub(crate) fn is_in_transaction(&self) -> bool {
         self.state.queue.is_some() || self.state.held_bytes() > 0

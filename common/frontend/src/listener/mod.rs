@@ -210,8 +210,8 @@ fn spawn_own_requests(
     let PortConfig { acks, channels, answer_within, .. } = config;
     let mut tasks = JoinSet::new();
     let services = (service.clone(), config.other_shards.clone());
-    tasks.spawn(run_hub(channels.clone(), services, *answer_within, closed.clone()));
-    tasks.spawn(config.tracker.clone().run(service.clone(), *answer_within, closed.clone()));
+    tasks.spawn(run_hub(channels.clone(), services.clone(), *answer_within, closed.clone()));
+    tasks.spawn(config.tracker.clone().run(services, *answer_within, closed.clone()));
     tasks.spawn(send_acks(acks.clone(), service.clone(), *answer_within, closed.clone()));
     tasks
 }

@@ -22,8 +22,8 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use model::commands::acl::KeyUse;
 use model::request::Request;
-use model::transaction::Scope;
-use model::transaction::{Footprint, Tracked, Transaction};
+use model::shards::INDEX_MASK;
+use model::transaction::{Footprint, Scope, Tracked, Transaction};
 use protocol::resp::scan;
 use protocol::{Invalidation, Replies, TrackingOptions};
 
@@ -34,7 +34,7 @@ use crate::connection::Ending;
 use crate::handler::batcher::needs_data;
 use crate::handler::core::{Core, Delivery};
 use crate::polls::channels::{DropReason, Mail};
-use crate::polls::tracking::Cache;
+use crate::polls::tracking::{Cache, Fence};
 
 /// How long invalidations may be held back. There are three such cases. A write may have caused the
 /// invalidations, so its reply should come first. A command such as `HELLO` may change the format in
@@ -52,6 +52,8 @@ pub(super) struct Caching {
     held_since: Option<Duration>,
     /// The keys of a blocking pop whose reply is behind a fence.
     popped: BTreeSet<Vec<u8>>,
+    /// Whether the tracker knows that the client has selected a database other than 0.
+    has_other_database: bool,
 }
 
 /// A batch in flight that contains tracked transactions.
@@ -140,7 +142,7 @@ impl Caching {
         }
         let own = footprints
             .iter()
-            .flat_map(|it| it.changed().map(|key| (it.index.saturating_add(1), key)));
+            .flat_map(|it| it.changed().map(|key| ((it.index & INDEX_MASK) + 1, key)));
         let own = BTreeSet::from_iter(own);
         let is_own =
             |index: u64, key: &[u8]| own.contains(&(index, key)) || self.popped.contains(key);
@@ -151,7 +153,8 @@ impl Caching {
 /// Which state of the cluster the replies to a batch reflect.
 #[derive(Clone, Copy)]
 pub(super) enum ReflectedState {
-    /// The state at the log indexes of their footprints. Holds the expected number of footprints.
+    /// The state at the log indexes of their footprints. Holds the minimum number of footprints.
+    /// A command that is split among shards has several.
     Footprints(usize),
     /// Any state up to the present.
     Present,
@@ -214,8 +217,14 @@ impl Invalidator<'_> {
                 sent: None,
                 held_since: None,
                 popped: BTreeSet::new(),
+                has_other_database: false,
             })
         });
+        if !caching.has_other_database && self.core.batcher.decoder.database() != 0 {
+            caching.has_other_database = true;
+            caching.cache.note_other_database();
+        }
+
         // While the permissions are unconfirmed, keep the previous ones. No key is sent during that
         // time.
         let scope = scope.or_else(|| caching.scope.clone());
@@ -325,11 +334,22 @@ impl Invalidator<'_> {
         }
     }
 
-    /// Holds back further output until the tracker has seen the changes up to the entry at `index`,
-    /// or up to the present if `index` is `None`.
+    /// Holds back further output until the tracker has seen the changes up to the present.
     #[cold]
-    pub(super) fn fence(&mut self, now: Duration, index: Option<u64>) {
-        let fence = self.core.connection.config.tracker.fence(index, &self.core.connection.waker);
+    pub(super) fn fence(&mut self, now: Duration) {
+        let fence = self.new_fence(None);
+        self.push_fence(now, fence);
+    }
+
+    /// Creates a fence after the entries that `footprints` reflect, or else after the present.
+    fn new_fence(&self, footprints: Option<&[Footprint]>) -> Fence {
+        // The target of a `REDIRECT` gets the invalidations of other connections' caches too.
+        let caching = self.caching.as_ref().filter(|_| !is_redirect_target(self.core));
+        let connection = &self.core.connection;
+        connection.config.tracker.fence(footprints, caching.map(|it| &it.cache), &connection.waker)
+    }
+
+    fn push_fence(&mut self, now: Duration, fence: Fence) {
         self.core.connection.outbox.push_fence(
             now,
             fence,
@@ -337,7 +357,7 @@ impl Invalidator<'_> {
         );
     }
 
-    /// Puts a fence before the replies to a batch. The fence waits for the highest log index in the
+    /// Puts a fence before the replies to a batch. The fence waits for the log indexes in the
     /// footprints or, if some replies have none, for all changes up to the present. Waiting for the
     /// present requires a leader, so a batch with refusals waits only for the footprints that it
     /// has. A refusal reveals no data.
@@ -350,9 +370,9 @@ impl Invalidator<'_> {
     ) {
         let footprints = self.caching.as_ref().map_or(&[][..], |it| it.footprints());
         let is_known = delivery == Delivery::HasRefusals
-            || matches!(shown, ReflectedState::Footprints(count) if count == footprints.len());
-        let index = footprints.iter().map(|it| it.index).max().unwrap_or(0);
-        self.fence(now, is_known.then_some(index));
+            || matches!(shown, ReflectedState::Footprints(count) if count <= footprints.len());
+        let fence = self.new_fence(is_known.then_some(footprints));
+        self.push_fence(now, fence);
         self.core.connection.outbox.fences_before_reply = self.core.connection.outbox.fences();
     }
 

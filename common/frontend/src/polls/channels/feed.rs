@@ -130,6 +130,9 @@ impl Cursor {
 /// Reads the published messages of one cluster, and registers the port's subscriber counts there.
 pub(super) struct Feed {
     pub(super) id: FeedId,
+    /// Whether the feed is that of another shard, which keeps some messages to its own subscribers
+    /// because it serves cluster clients.
+    pub(super) serves_cluster_clients: bool,
     /// The name under which the cluster knows this port.
     port: Bytes,
     /// The sequence number of the last registration.
@@ -160,6 +163,7 @@ impl Feed {
         let prefix = if id == OWN_FEED { b"" } else { OTHER_SHARD_PORT };
         Feed {
             id,
+            serves_cluster_clients: false,
             port: [prefix, port].concat().into(),
             number: 0,
             is_registered: false,
@@ -174,10 +178,9 @@ impl Feed {
         }
     }
 
-    /// Returns whether the feed carries messages for topics of this kind. The messages of shard
-    /// channels never leave their shard.
+    /// Returns whether the feed carries messages for topics of this kind.
     pub(super) fn carries(&self, kind: TopicKind) -> bool {
-        self.id == OWN_FEED || kind != TopicKind::Shard
+        !self.serves_cluster_clients || kind != TopicKind::Shard
     }
 
     pub(super) fn is_registering(&self) -> bool {
@@ -375,7 +378,7 @@ impl Feed {
                 // Finish a partly delivered message even if the port has become a replica since.
                 let is_skipped =
                     is_replica && next_pattern.is_none() && message.is_sent_only_by_masters();
-                if !is_skipped && (self.id == OWN_FEED || message.reaches_other_shards()) {
+                if !is_skipped && message.reaches_other_shards(self.serves_cluster_clients) {
                     let from = (self.id, &encoded);
                     work_bytes +=
                         subscribers.fan_out(from, message, &mut messages, &mut next_pattern);

@@ -42,6 +42,7 @@ pub(super) struct Hub {
     pub(super) waker: Waker,
     /// Whether the port is a replica of a shard.
     pub(super) is_replica: bool,
+    serves_cluster_clients: bool,
     /// The port's name, which is unique within the deployment.
     port: Bytes,
     /// The feed of the port's own cluster, followed by those of the other shards.
@@ -59,6 +60,7 @@ impl Hub {
             subscribers: Subscribers::default(),
             waker: Waker::noop().clone(),
             is_replica: false,
+            serves_cluster_clients: false,
             feeds: vec![Feed::new(OWN_FEED, &port)],
             port,
             inherited_number: 0,
@@ -71,6 +73,7 @@ impl Hub {
         let index = self.feeds.iter().position(|feed| feed.id == id).unwrap_or_else(|| {
             let mut feed = Feed::new(id, &self.port);
             feed.number = self.inherited_number;
+            feed.serves_cluster_clients = self.serves_cluster_clients;
             feed.restart_registration(&self.subscribers);
             self.feeds.push(feed);
             self.waker.wake_by_ref();
@@ -82,6 +85,18 @@ impl Hub {
     pub(super) fn remove_feed(&mut self, id: FeedId) {
         self.feeds.retain(|feed| feed.id == OWN_FEED || feed.id != id);
         self.waker.wake_by_ref();
+    }
+
+    /// Changes whether shard channels stay within their shard. The other shards then get all counts
+    /// again, with or without those of shard channels.
+    pub(super) fn set_cluster_clients(&mut self, is_on: bool) {
+        if std::mem::replace(&mut self.serves_cluster_clients, is_on) != is_on {
+            for feed in &mut self.feeds[1..] {
+                feed.serves_cluster_clients = is_on;
+                feed.restart_registration(&self.subscribers);
+            }
+            self.waker.wake_by_ref();
+        }
     }
 
     /// Returns whether the feed of the port's own cluster can stop: the hub has no subscribers, and
@@ -156,12 +171,14 @@ impl Hub {
         self.stop_unused_feeds();
         let own = &self.feeds[0];
         // Start a round only if the own feed has no registration in flight and its backlog of
-        // counts fits into one. Changes that affect only shard channels involve no other feed.
+        // counts fits into one. With cluster clients, changes that affect only shard channels
+        // involve no other feed.
         if !own.is_registering()
             && own.dirty.len() <= MAX_COUNTS
             && self.subscribers.admit_waiting()
         {
-            let affects_others = self.subscribers.has_changed_plain_topics();
+            let affects_others =
+                !self.serves_cluster_clients || self.subscribers.has_changed_plain_topics();
             self.distribute_changes();
             let count = if affects_others { self.feeds.len() } else { 1 };
             self.feeds[..count].iter_mut().for_each(Feed::begin_round);
@@ -237,13 +254,16 @@ impl Hub {
         }
     }
 
-    /// Stops the feeds that no subscriber needs. The feeds of other shards are needed only for
-    /// channels and patterns, not for shard channels (those of `SSUBSCRIBE`).
+    /// Stops the feeds that no subscriber needs. With cluster clients, the feeds of other shards
+    /// are needed only for channels and patterns, not for shard channels (those of `SSUBSCRIBE`).
     fn stop_unused_feeds(&mut self) {
         if self.is_idle() {
             self.feeds[0].stop();
         }
-        let is_needed = self.subscribers.has_plain_topics();
+        let is_needed = match self.serves_cluster_clients {
+            true => self.subscribers.has_plain_topics(),
+            false => self.subscribers.fields().len() > 0,
+        };
         for feed in &mut self.feeds[1..] {
             let is_late = feed.is_late(self.now);
             if !is_needed && feed.round == Round::Uninvolved && (feed.is_settled() || is_late) {

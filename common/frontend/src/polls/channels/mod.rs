@@ -60,10 +60,10 @@ pub use feed::HubRequest;
 pub use protocol::{Change, Topic};
 pub use subscribers::{DropReason, FeedId, Mail, OWN_FEED, SavedSubscriber};
 
-/// Carries a hub's requests to the other shards of its deployment.
+/// Carries the requests of a port's hub and tracker to the other shards of its deployment.
 pub trait OtherShards: std::fmt::Debug + Send + Sync {
     /// Returns the service that forwards batches to `shard`. The service drops any batch that it
-    /// cannot send, which reports a failure to the hub.
+    /// cannot send, which reports a failure to the sender.
     fn service(&self, shard: ShardId) -> Arc<dyn Service>;
 }
 
@@ -93,6 +93,12 @@ impl Channels {
     /// clients subscribe at every node, and would otherwise get each of them several times.
     pub fn set_replica(&self, is_replica: bool) {
         self.hub().is_replica = is_replica;
+    }
+
+    /// Sets whether the deployment serves cluster clients, in which case some messages do not
+    /// [reach other shards](model::message::Message::reaches_other_shards).
+    pub fn set_cluster_clients(&self, serves_cluster_clients: bool) {
+        self.hub().set_cluster_clients(serves_cluster_clients);
     }
 
     pub(crate) fn local_subscribers(&self) -> Arc<dyn LocalSubscribers> {

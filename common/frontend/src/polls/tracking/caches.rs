@@ -1,4 +1,5 @@
-//! Decides which keys to invalidate in the caches of tracking clients.
+//! Decides which keys to invalidate in the caches of tracking clients, among those that they have
+//! read from one cluster.
 //!
 //! There are two inputs. A *footprint* comes with a reply, and lists the keys that the transaction
 //! read and changed. The *cursor* polls the leader for all changed keys.
@@ -16,12 +17,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use model::request::poll::ChangedKey;
+use model::shards::INDEX_MASK;
 use model::transaction::Footprint;
-use model::transaction::Scope;
 use protocol::{TrackingMode, TrackingOptions};
 
 use super::mailboxes::Mailboxes;
-use crate::introspection::Counters;
+use crate::polls::channels::{FeedId, OWN_FEED};
 
 /// The length of [`Caches::latest`]. Keys that share a slot may get an unnecessary invalidation if
 /// one changes while the other is being read.
@@ -35,10 +36,11 @@ const FLUSH_THRESHOLD_KEYS: usize = 16 * 1024;
 
 #[derive(Default)]
 pub(super) struct Caches {
+    /// The cluster whose log the indexes below refer to.
+    feed: FeedId,
     pub(super) table: Table,
-    pub(super) mailboxes: Mailboxes,
-    /// The number of logs followed so far. The indexes below refer to the current log.
-    logs: u64,
+    /// If the cluster is another shard: the clients that may have cached keys from there.
+    pub(super) clients: BTreeSet<u64>,
     /// A hash table of keys. Each slot holds the log index of the last change to any key that
     /// hashes to it. Empty while no log is being followed.
     latest: Vec<u64>,
@@ -55,53 +57,58 @@ pub(super) struct Caches {
 }
 
 impl Caches {
-    /// Returns a number that identifies the log being followed, or `None` if there is none.
-    pub(super) fn epoch(&self) -> Option<u64> {
-        (!self.latest.is_empty()).then_some(self.logs)
+    pub(super) fn new(feed: FeedId) -> Self {
+        Caches { feed, ..Caches::default() }
+    }
+
+    /// Returns whether a log is being followed.
+    pub(super) fn has_log(&self) -> bool {
+        !self.latest.is_empty()
     }
 
     /// Starts following a log, from which all changes after `index` will be delivered.
     pub(super) fn enter_log(&mut self, index: u64) {
-        self.logs += 1;
         self.latest = vec![0; SLOTS];
         self.floor = index;
         self.flushed = index;
         self.passed = index;
     }
 
-    pub(super) fn leave_log(&mut self) {
+    pub(super) fn leave_log(&mut self, mailboxes: &mut Mailboxes) {
         self.latest = Vec::new();
         self.announced.clear();
-        self.invalidate_everything();
+        self.invalidate_everything(mailboxes);
     }
 
-    pub(super) fn invalidate_everything(&mut self) {
+    /// Returns whether the client `id` may use the keys of this cluster.
+    pub(super) fn is_open_to(&self, mailboxes: &Mailboxes, id: u64) -> bool {
+        self.feed == OWN_FEED || mailboxes.spans_shards(id)
+    }
+
+    /// Returns whether the client `id` may have cached keys of this cluster. A client in broadcast
+    /// mode may have read them on other connections.
+    pub(super) fn concerns(&self, mailboxes: &Mailboxes, id: u64) -> bool {
+        self.feed == OWN_FEED
+            || self.clients.contains(&id)
+            || (mailboxes.spans_shards(id) && mailboxes.get(id).broadcasts())
+    }
+
+    /// Flushes the caches that may have keys of this cluster.
+    pub(super) fn invalidate_everything(&mut self, mailboxes: &mut Mailboxes) {
+        mailboxes.post_everything_if(|all, id| self.concerns(all, id));
         self.table.forget_reads();
-        self.mailboxes.post_everything_if(|_| true);
+        self.clients.clear();
     }
 
-    pub(super) fn configure(
-        &mut self,
-        id: u64,
-        options: &Arc<TrackingOptions>,
-        scope: Scope,
-    ) -> bool {
-        let mailbox = self.mailboxes.get_mut(id);
-        mailbox.scope = scope;
-        self.table.remove_prefixes(id, &mailbox.options);
-        let has_room = self.table.add_prefixes(id, options);
-        mailbox.options = if has_room { Arc::clone(options) } else { Arc::default() };
-        has_room
-    }
-
-    pub(super) fn leave(&mut self, id: u64) {
-        self.table.remove_prefixes(id, &self.mailboxes.get_mut(id).options);
-        self.mailboxes.close(id);
+    /// Returns `index` as mailboxes store it.
+    fn tagged(&self, index: u64) -> u64 {
+        (u64::from(self.feed) * (INDEX_MASK + 1)) | index
     }
 
     /// Handles a change from the cursor. Returns the number of invalidations.
     pub(super) fn handle_change(
         &mut self,
+        mailboxes: &mut Mailboxes,
         ChangedKey { index, key, is_prefix }: ChangedKey<'_>,
     ) -> usize {
         if index <= self.flushed {
@@ -109,7 +116,7 @@ impl Caches {
         }
         if !is_prefix {
             let is_announced = self.announced.contains(&(index, hash(key)));
-            return if is_announced { 0 } else { self.invalidate(index, key, None) };
+            return if is_announced { 0 } else { self.invalidate(mailboxes, index, key, None) };
         }
 
         // All keys under the prefix `key` have changed.
@@ -117,13 +124,14 @@ impl Caches {
         let keys = self.table.keys_with_prefix(key, FLUSH_THRESHOLD_KEYS);
         if key.is_empty() || keys.len() == FLUSH_THRESHOLD_KEYS {
             self.flushed = index;
-            self.invalidate_everything();
+            self.invalidate_everything(mailboxes);
             return keys.len();
         }
         // The individual keys under the prefix are unknown, so flush the caches of broadcast
         // clients that follow it.
-        self.mailboxes.post_everything_if(|it| it.follows_any(key));
-        keys.iter().map(|key| self.invalidate(index, key, None)).sum()
+        mailboxes
+            .post_everything_if(|all, id| self.is_open_to(all, id) && all.get(id).follows_any(key));
+        keys.iter().map(|key| self.invalidate(mailboxes, index, key, None)).sum()
     }
 
     /// Records that the cursor has delivered all changes up to `index`.
@@ -137,73 +145,82 @@ impl Caches {
     /// Returns whether the invalidations for all changes up to `index` have been posted. Always
     /// true without a log, because caches then keep nothing.
     pub(super) fn has_passed(&self, index: u64) -> bool {
-        index <= self.passed || self.epoch().is_none()
+        index <= self.passed || !self.has_log()
     }
 
     /// Processes the footprints of one batch of the client `id`. Invalidates the keys that it
     /// changed, and starts tracking the keys that it read. With `NOLOOP`, the client gets no
     /// invalidations for its own changes.
-    pub(super) fn handle_footprints(&mut self, id: u64, footprints: &[Footprint]) {
-        let options = Arc::clone(&self.mailboxes.get_mut(id).options);
+    pub(super) fn handle_footprints<'a>(
+        &mut self,
+        mailboxes: &mut Mailboxes,
+        id: u64,
+        footprints: impl Iterator<Item = &'a Footprint>,
+    ) {
+        let options = Arc::clone(&mailboxes.get_mut(id).options);
         let spared = options.skips_own.then_some(id);
         let mut skipped = BTreeSet::new();
         for footprint in footprints {
+            let index = footprint.index & INDEX_MASK;
             // The presumed index of the client's own write. See the module documentation.
-            let own = footprint.index.saturating_add(1);
+            let own = index + 1;
             if footprint.flushes {
-                self.handle_change(ChangedKey::everything(own));
+                self.add_client(id);
+                self.handle_change(mailboxes, ChangedKey::everything(own));
             }
+            self.add_client(id);
             if footprint.is_partial {
-                self.mailboxes.post_everything(id);
+                mailboxes.post_everything(id);
             }
             for key in footprint.changed() {
-                self.announce(own, key, spared);
-                skipped.extend(spared.map(|_| (own, key)));
+                self.announce(mailboxes, own, key, spared);
+                skipped.extend(spared.map(|_| (self.tagged(own), key)));
             }
             for key in footprint.read() {
-                let since = if skipped.contains(&(own, key)) { own } else { footprint.index };
-                self.add_read(Reader { id, since }, &options, key);
+                let since = if skipped.contains(&(self.tagged(own), key)) { own } else { index };
+                self.add_read(mailboxes, Reader { id, since }, &options, key);
             }
         }
         // The cursor may already have posted the client's own changes, so remove them.
         if !skipped.is_empty() {
-            self.mailboxes
+            mailboxes
                 .get_mut(id)
                 .keys
                 .retain(|(index, key)| !skipped.contains(&(*index, &key[..])));
         }
     }
 
-    /// Invalidates `key` for the client `id`, which may have changed it without a footprint.
-    pub(super) fn handle_write(&mut self, id: u64, key: &[u8]) {
-        let options = &self.mailboxes.get_mut(id).options;
-        if !options.skips_own
-            && (options.prefix_of(key).is_some()
-                || !self.table.take_readers(key, |it| it.id == id).is_empty())
-        {
-            self.mailboxes.post(&[id], 0, key);
+    fn add_client(&mut self, id: u64) {
+        if self.feed != OWN_FEED {
+            self.clients.insert(id);
         }
     }
 
     /// Starts tracking a read. If the key may already have changed since that read, invalidates it
     /// instead. Then evicts keys while the table is over its memory limit.
-    fn add_read(&mut self, reader: Reader, options: &TrackingOptions, key: &[u8]) {
+    fn add_read(
+        &mut self,
+        mailboxes: &mut Mailboxes,
+        reader: Reader,
+        options: &TrackingOptions,
+        key: &[u8],
+    ) {
         let broadcasts = options.mode == TrackingMode::Broadcast;
         let is_overtaken = reader.since < self.floor.max(self.latest[slot(key)]);
         if is_overtaken && (!broadcasts || options.prefix_of(key).is_some()) {
-            self.mailboxes.post(&[reader.id], 0, key);
+            mailboxes.post(&[reader.id], 0, key);
         } else if !broadcasts {
             self.table.add_read(key, reader);
         }
         while let Some(victim) = self.table.next_victim() {
-            self.mailboxes.post(&self.table.take_readers(&victim, |_| true), 0, &victim);
+            mailboxes.post(&self.table.take_readers(&victim, |_| true), 0, &victim);
         }
     }
 
     /// Handles a change reported by a footprint.
-    fn announce(&mut self, index: u64, key: &[u8], spared: Option<u64>) {
+    fn announce(&mut self, mailboxes: &mut Mailboxes, index: u64, key: &[u8], spared: Option<u64>) {
         if index > self.passed {
-            self.invalidate(index, key, spared);
+            self.invalidate(mailboxes, index, key, spared);
             if self.announced.len() < MAX_ANNOUNCED {
                 self.announced.insert((index, hash(key)));
             }
@@ -212,18 +229,25 @@ impl Caches {
             // that had read the key earlier. Such readers remain only if the write was really in a
             // later entry.
             let is_older = |it: &Reader| it.since < index && Some(it.id) != spared;
-            self.mailboxes.post(&self.table.take_readers(key, is_older), index, key);
+            mailboxes.post(&self.table.take_readers(key, is_older), self.tagged(index), key);
         }
     }
 
     /// Invalidates `key`, which changed at `index`, for the clients that read it earlier or follow
     /// one of its prefixes. The client `spared` is skipped. Returns the number of invalidations.
-    fn invalidate(&mut self, index: u64, key: &[u8], spared: Option<u64>) -> usize {
+    fn invalidate(
+        &mut self,
+        mailboxes: &mut Mailboxes,
+        index: u64,
+        key: &[u8],
+        spared: Option<u64>,
+    ) -> usize {
         let latest = &mut self.latest[slot(key)];
         *latest = index.max(*latest);
         let mut ids = self.table.take_readers(key, |it| it.since < index && Some(it.id) != spared);
-        ids.extend(self.table.followers(key).filter(|id| Some(*id) != spared));
-        self.mailboxes.post(&ids, index, key);
+        let followers = mailboxes.prefixes.followers(key);
+        ids.extend(followers.filter(|id| Some(*id) != spared && self.is_open_to(mailboxes, *id)));
+        mailboxes.post(&ids, self.tagged(index), key);
         ids.len()
     }
 }
@@ -236,14 +260,13 @@ fn slot(key: &[u8]) -> usize {
     hash(key) as usize % SLOTS
 }
 
-// The table of which clients have read which keys, and which follow which prefixes.
+// The table of which clients have read which keys.
 //
 // As in Redis, the reads of a disconnected client remain until their keys change or are evicted. A
 // client with a million keys therefore disconnects as quickly as any other.
 
-/// The memory limit for tracked reads. The next constant is the limit for tracked prefixes.
-const MAX_READ_BYTES: usize = 128 * 1024 * 1024;
-const MAX_TOTAL_PREFIX_BYTES: usize = 64 * 1024 * 1024;
+/// The memory limit for the tracked reads of a port.
+pub(super) const MAX_READ_BYTES: usize = 128 * 1024 * 1024;
 
 /// The memory overhead of a key, in addition to its length. The next constant is the overhead per
 /// reader.
@@ -270,13 +293,20 @@ pub(super) struct Table {
     evicted: Bytes,
     /// Discarded reads, which are freed in small steps to avoid a long stall.
     garbage: Vec<btree_map::IntoIter<Bytes, Vec<Reader>>>,
-    /// The clients that follow each prefix, grouped by prefix length.
-    prefixes: BTreeMap<usize, BTreeMap<Vec<u8>, BTreeSet<u64>>>,
-    prefix_count: usize,
-    prefix_bytes: usize,
+    /// The part of [`MAX_READ_BYTES`] that is left to the tables of other shards.
+    pub(super) reserved_bytes: usize,
 }
 
 impl Table {
+    /// Returns the numbers of keys and of their readers.
+    pub(super) fn counts(&self) -> (usize, usize) {
+        (self.reads.len(), self.readers)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.key_bytes + self.readers * READER_BYTES
+    }
+
     pub(super) fn add_read(&mut self, key: &[u8], new: Reader) {
         if let Some(readers) = self.reads.get_mut(key) {
             match readers.binary_search_by_key(&new.id, |it| it.id) {
@@ -312,7 +342,7 @@ impl Table {
 
     /// Returns the next key to evict if the table is over its memory limit.
     fn next_victim(&mut self) -> Option<Bytes> {
-        if self.key_bytes + self.readers * READER_BYTES <= MAX_READ_BYTES {
+        if self.bytes() + self.reserved_bytes <= MAX_READ_BYTES {
             return None;
         }
         let later = self.reads.range::<[u8], _>((Excluded(&self.evicted[..]), Unbounded));
@@ -339,44 +369,5 @@ impl Table {
 
     pub(super) fn free_some(&mut self) {
         self.garbage.pop_if(|keys| keys.nth(KEYS_FREED_PER_STEP).is_none());
-    }
-
-    /// Registers the prefixes of a client. Returns false if they would exceed the memory limit.
-    fn add_prefixes(&mut self, id: u64, options: &TrackingOptions) -> bool {
-        if self.prefix_bytes + options.bytes() > MAX_TOTAL_PREFIX_BYTES {
-            return false;
-        }
-        self.prefix_bytes += options.bytes();
-        for prefix in &options.prefixes {
-            let ids =
-                self.prefixes.entry(prefix.len()).or_default().entry(prefix.clone()).or_default();
-            self.prefix_count += usize::from(ids.is_empty());
-            ids.insert(id);
-        }
-        true
-    }
-
-    fn remove_prefixes(&mut self, id: u64, options: &TrackingOptions) {
-        self.prefix_bytes -= options.bytes();
-        for prefix in &options.prefixes {
-            let alike = self.prefixes.entry(prefix.len()).or_default();
-            if alike.get_mut(prefix).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
-                self.prefix_count -= 1;
-                alike.remove(prefix);
-            }
-        }
-        self.prefixes.retain(|_, alike| !alike.is_empty());
-    }
-
-    /// Returns the clients that follow a prefix of `key`.
-    pub(super) fn followers(&self, key: &[u8]) -> impl Iterator<Item = u64> {
-        let lengths = self.prefixes.range(..=key.len());
-        lengths.filter_map(move |(length, alike)| alike.get(&key[..*length])).flatten().copied()
-    }
-
-    pub(super) fn update_counters(&self, counters: &Counters) {
-        counters.tracked_keys.set(self.reads.len() as u64);
-        counters.tracked_items.set(self.readers as u64);
-        counters.tracked_prefixes.set(self.prefix_count as u64);
     }
 }

@@ -5,6 +5,7 @@
 //! invalidations for client-side caching. This file also implements *fences*, which hold back a
 //! client's output until the tracker has seen the changes that precede it.
 
+use std::collections::BTreeMap;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use model::item::EventId;
 use model::request::poll::{ChangedKey, ChangesPoll, ChangesReply, Poll, PollKind, PollReply};
 
 use super::caches::Caches;
+use super::mailboxes::Mailboxes;
 use crate::batch::FinishedBatch;
 use crate::polls::poller::{Call, Outcome, Poller};
 
@@ -29,14 +31,20 @@ pub(super) struct Cursor {
     /// The last reply, minus the changes that have already been processed.
     last: Option<ChangesReply>,
     silent_since: Duration,
-    /// Whether clients are still waiting for the cursor's first reply.
-    pub(super) is_starting: bool,
+    /// While clients are waiting for the cursor's first reply: when they stop waiting.
+    starts_by: Option<Duration>,
 }
 
 impl Cursor {
-    pub(super) fn new(now: Duration) -> Self {
+    /// Creates a cursor for whose first reply clients wait up to `start_timeout`.
+    pub(super) fn new(now: Duration, start_timeout: Duration) -> Self {
         let poller = Poller::new(now, Some(PollKind::Changes));
-        Cursor { poller, last: None, silent_since: now, is_starting: true }
+        Cursor { poller, last: None, silent_since: now, starts_by: Some(now + start_timeout) }
+    }
+
+    /// Returns whether clients are still waiting for the cursor's first reply.
+    pub(super) fn is_starting(&self) -> bool {
+        self.starts_by.is_some()
     }
 
     /// Returns whether a poll is in flight and not overdue.
@@ -45,7 +53,8 @@ impl Cursor {
     }
 
     pub(super) fn timeout(&self) -> Duration {
-        self.poller.due_at().unwrap_or(Duration::MAX).min(self.silent_since + SILENCE_TIMEOUT)
+        let others = self.poller.due_at().into_iter().chain(self.starts_by);
+        others.fold(self.silent_since + SILENCE_TIMEOUT, Duration::min)
     }
 
     /// Returns the name of the log that the cursor follows.
@@ -58,19 +67,21 @@ impl Cursor {
     pub(super) fn poll(
         &mut self,
         now: Duration,
-        caches: &mut Caches,
+        (caches, mailboxes): (&mut Caches, &mut Mailboxes),
         fences: &mut Fences,
     ) -> Option<Call> {
         if now >= self.silent_since + SILENCE_TIMEOUT {
             fences.pass_all();
             self.silent_since = now;
-            match self.is_starting {
-                true => self.start(caches),
-                false => caches.invalidate_everything(),
+            if !self.is_starting() {
+                caches.invalidate_everything(mailboxes);
             }
         }
+        if self.starts_by.is_some_and(|at| at <= now) {
+            self.start(mailboxes);
+        }
         if let Some(last) = &mut self.last {
-            last.encoded = process_changes(&last.encoded, last.through, caches);
+            last.encoded = process_changes(&last.encoded, last.through, caches, mailboxes);
         }
         let has_more = self.last.as_ref().is_some_and(|last| !last.encoded.is_empty());
         let poll = ChangesPoll { after: self.last.as_ref().map(|last| last.through) };
@@ -81,25 +92,31 @@ impl Cursor {
         &mut self,
         now: Duration,
         finished: FinishedBatch,
-        caches: &mut Caches,
+        (caches, mailboxes): (&mut Caches, &mut Mailboxes),
     ) {
         // After any other outcome, the poller repeats the poll.
         if let Outcome::Answered(PollReply::Changes(next)) = self.poller.handle_reply(now, finished)
         {
-            self.advance(now, next, caches);
-            self.start(caches);
+            self.advance(now, next, caches, mailboxes);
+            self.start(mailboxes);
         }
     }
 
     /// Accepts the reply `next`. If it does not continue the previous reply, invalidates all caches
     /// and starts over.
-    fn advance(&mut self, now: Duration, next: ChangesReply, caches: &mut Caches) {
+    fn advance(
+        &mut self,
+        now: Duration,
+        next: ChangesReply,
+        caches: &mut Caches,
+        mailboxes: &mut Mailboxes,
+    ) {
         match self.last.take() {
             Some(last) if last.log == next.log && last.through <= next.through => {}
-            Some(_) => return caches.leave_log(),
+            Some(_) => return caches.leave_log(mailboxes),
             None => {
-                if !self.is_starting {
-                    caches.invalidate_everything();
+                if !self.is_starting() {
+                    caches.invalidate_everything(mailboxes);
                 }
                 caches.enter_log(next.through.revision);
             }
@@ -109,21 +126,26 @@ impl Cursor {
     }
 
     /// Wakes the clients that were waiting for the cursor's first reply.
-    fn start(&mut self, caches: &Caches) {
-        if std::mem::take(&mut self.is_starting) {
-            caches.mailboxes.wake_all();
+    fn start(&mut self, mailboxes: &Mailboxes) {
+        if self.starts_by.take().is_some() {
+            mailboxes.wake_all();
         }
     }
 }
 
 /// Processes one step's worth of the `encoded` changes, and returns the rest.
-fn process_changes(encoded: &Bytes, through: EventId, caches: &mut Caches) -> Bytes {
+fn process_changes(
+    encoded: &Bytes,
+    through: EventId,
+    caches: &mut Caches,
+    mailboxes: &mut Mailboxes,
+) -> Bytes {
     let mut rest = &encoded[..];
     let mut work = 0;
     while work < MAX_WORK_PER_STEP
         && let Some(changed) = ChangedKey::decode(&mut rest)
     {
-        work += 1 + caches.handle_change(changed);
+        work += 1 + caches.handle_change(mailboxes, changed);
     }
     if rest.is_empty() {
         caches.pass(through.whole_revision());
@@ -139,10 +161,14 @@ fn process_changes(encoded: &Bytes, through: EventId, caches: &mut Caches) -> By
 // *probe*, a second request that asks the leader for the position of the newest change. One probe
 // serves all fences created before it was sent.
 
-/// A position in the stream of changes that some output is waiting for.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Fence {
-    /// The number of the first probe sent after this fence was created.
+/// The number of a fence, which may wait for the changes of several shards.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub(crate) struct Fence(pub(super) u64);
+
+/// The position in one stream of changes that a fence is waiting for.
+#[derive(Clone, Copy)]
+struct Position {
+    /// The number of the first probe sent after the fence was created.
     probe: u64,
     /// The index of the awaited entry, or `u64::MAX` if it is unknown.
     index: u64,
@@ -157,22 +183,33 @@ pub(super) struct Fences {
     /// The newest change and the leader's last entry, as reported by the last probe. Cleared once
     /// the cursor reaches that change.
     awaited: Option<(EventId, u64)>,
-    waiting: Vec<(Fence, Waker)>,
+    waiting: BTreeMap<Fence, (Position, Waker)>,
 }
 
 impl Fences {
-    /// Creates a fence. Unless it has already been passed, `waker` is woken when it is.
-    pub(super) fn add(&mut self, index: Option<u64>, waker: &Waker, caches: &Caches) -> Fence {
-        let fence = Fence { probe: self.sent + 1, index: index.unwrap_or(u64::MAX) };
-        if caches.has_passed(fence.index) {
-            return Fence { probe: 0, ..fence };
+    /// Makes `fence` wait for the entry at `index`, or for the present if that is `None`. Returns
+    /// whether it has to wait, in which case `waker` is woken when that position is passed.
+    pub(super) fn add(
+        &mut self,
+        fence: Fence,
+        index: Option<u64>,
+        waker: &Waker,
+        caches: &Caches,
+    ) -> bool {
+        let position = Position { probe: self.sent + 1, index: index.unwrap_or(u64::MAX) };
+        let waits = !caches.has_passed(position.index);
+        if waits {
+            self.waiting.insert(fence, (position, waker.clone()));
         }
-        self.waiting.push((fence, waker.clone()));
-        fence
+        waits
     }
 
     pub(super) fn has_passed(&self, fence: Fence, caches: &Caches) -> bool {
-        fence.probe <= self.passed || caches.has_passed(fence.index)
+        self.waiting.get(&fence).is_none_or(|(position, _)| self.has_reached(*position, caches))
+    }
+
+    fn has_reached(&self, position: Position, caches: &Caches) -> bool {
+        position.probe <= self.passed || caches.has_passed(position.index)
     }
 
     /// Wakes the owners of passed fences, and returns the next probe if other fences remain.
@@ -181,11 +218,12 @@ impl Fences {
             caches.pass(index);
             self.passed = self.sent;
         }
-        if caches.epoch().is_none() && !self.waiting.is_empty() {
+        if !caches.has_log() && !self.waiting.is_empty() {
             self.pass_all();
         }
         let mut waiting = std::mem::take(&mut self.waiting);
-        waiting.extract_if(.., |it| self.has_passed(it.0, caches)).for_each(|it| it.1.wake());
+        let passed = waiting.extract_if(.., |_, (position, _)| self.has_reached(*position, caches));
+        passed.for_each(|(_, (_, waker))| waker.wake());
         self.waiting = waiting;
         (self.passed == self.sent && !self.waiting.is_empty()).then(|| {
             self.sent += 1;
@@ -198,7 +236,7 @@ impl Fences {
         &mut self,
         finished: FinishedBatch,
         log: &[u8],
-        caches: &mut Caches,
+        (caches, mailboxes): (&mut Caches, &mut Mailboxes),
     ) {
         if self.passed == self.sent {
             return;
@@ -213,7 +251,7 @@ impl Fences {
             }
             _ => {
                 if !self.waiting.is_empty() {
-                    caches.invalidate_everything();
+                    caches.invalidate_everything(mailboxes);
                 }
                 self.pass_all();
             }

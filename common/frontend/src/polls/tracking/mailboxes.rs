@@ -4,14 +4,17 @@
 //! The port's [tracker](super) fills these *mailboxes* for the clients that use `CLIENT TRACKING`,
 //! and each client's handler moves their contents to its output.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
 use model::commands::acl::KeyUse;
+use model::shards::INDEX_MASK;
 use model::transaction::Scope;
-use protocol::{Invalidation, TrackingOptions};
+use protocol::{Invalidation, TrackingMode, TrackingOptions};
+
+use super::prefixes::Prefixes;
 
 /// The size limit for the queues of all clients of a port together.
 const MAX_TOTAL_BYTES: usize = 64 * 1024 * 1024;
@@ -20,7 +23,8 @@ pub(super) struct Mailbox {
     pub(super) options: Arc<TrackingOptions>,
     /// The permissions of the client's user.
     pub(super) scope: Scope,
-    /// The invalidated keys, each with the log index of its change, or 0 if there is none.
+    /// The invalidated keys, each with the log index of its change, or 0 if there is none. The bits
+    /// above `INDEX_MASK` tell the logs of different shards apart.
     pub(super) keys: Vec<(u64, Bytes)>,
     /// Whether an invalidation of everything is pending, which makes `keys` unnecessary.
     has_everything: bool,
@@ -29,6 +33,10 @@ pub(super) struct Mailbox {
 }
 
 impl Mailbox {
+    pub(super) fn broadcasts(&self) -> bool {
+        self.options.mode == TrackingMode::Broadcast
+    }
+
     /// Returns whether the client follows any keys under `prefix` that its user may read.
     pub(super) fn follows_any(&self, prefix: &[u8]) -> bool {
         let overlaps = self.scope.narrow_prefix(prefix).is_some();
@@ -42,6 +50,11 @@ pub(super) struct Mailboxes {
     /// The last id assigned. Ids are never reused.
     last_id: u64,
     bytes: usize,
+    pub(super) prefixes: Prefixes,
+    /// Whether the clients of database 0 use only the keys of the port's own shard.
+    pub(super) serves_cluster_clients: bool,
+    /// The clients that have used another database, whose keys may be on any shard.
+    pub(super) forwarded: BTreeSet<u64>,
 }
 
 impl Mailboxes {
@@ -63,8 +76,46 @@ impl Mailboxes {
         self.last_id
     }
 
+    /// Returns whether the client `id` may use the keys of other shards.
+    pub(super) fn spans_shards(&self, id: u64) -> bool {
+        !self.serves_cluster_clients || self.forwarded.contains(&id)
+    }
+
+    /// Returns whether any client may use the keys of other shards.
+    pub(super) fn any_spans_shards(&self) -> bool {
+        !self.is_empty() && (!self.serves_cluster_clients || !self.forwarded.is_empty())
+    }
+
+    /// Sets a client's options and permissions. Returns false if its prefixes do not fit.
+    pub(super) fn configure(
+        &mut self,
+        id: u64,
+        options: &Arc<TrackingOptions>,
+        scope: Scope,
+    ) -> bool {
+        let old = Arc::clone(&self.get(id).options);
+        self.prefixes.remove(id, &old);
+        let has_room = self.prefixes.add(id, options);
+        let mailbox = self.get_mut(id);
+        mailbox.scope = scope;
+        mailbox.options = if has_room { Arc::clone(options) } else { Arc::default() };
+        has_room
+    }
+
     pub(super) fn close(&mut self, id: u64) {
+        self.forwarded.remove(&id);
+        let options = Arc::clone(&self.get(id).options);
+        self.prefixes.remove(id, &options);
         self.bytes -= self.all.remove(&id).map_or(0, |mailbox| mailbox.bytes);
+    }
+
+    pub(super) fn get(&self, id: u64) -> &Mailbox {
+        self.all.get(&id).expect("a mailbox exists as long as its client")
+    }
+
+    /// Iterates over the ids of all clients.
+    pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
+        self.all.keys().copied()
     }
 
     pub(super) fn get_mut(&mut self, id: u64) -> &mut Mailbox {
@@ -110,8 +161,8 @@ impl Mailboxes {
         mailbox.waker.wake_by_ref();
     }
 
-    pub(super) fn post_everything_if(&mut self, matches: impl Fn(&Mailbox) -> bool) {
-        let ids = Vec::from_iter(self.all.iter().filter(|(_, it)| matches(it)).map(|(id, _)| *id));
+    pub(super) fn post_everything_if(&mut self, matches: impl Fn(&Mailboxes, u64) -> bool) {
+        let ids = Vec::from_iter(self.ids().filter(|id| matches(self, *id)));
         ids.into_iter().for_each(|id| self.post_everything(id));
     }
 
@@ -128,8 +179,9 @@ impl Mailboxes {
         id: u64,
         keep: impl Fn(u64, &[u8]) -> bool,
     ) -> Vec<Invalidation> {
-        let left =
-            Vec::from_iter(self.get_mut(id).keys.extract_if(.., |(index, key)| keep(*index, key)));
+        let left = Vec::from_iter(
+            self.get_mut(id).keys.extract_if(.., |(index, key)| keep(*index & INDEX_MASK, key)),
+        );
         let taken = self.take(id);
         left.into_iter().for_each(|(index, key)| self.post(&[id], index, &key));
         taken

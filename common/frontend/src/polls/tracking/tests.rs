@@ -1,5 +1,7 @@
 //! Tests of the tracker, in which the test plays the leader and the connections.
 
+mod shards;
+
 use bytes::Bytes;
 use model::item::EventId;
 use model::request::poll::{ChangedKey, ChangesReply, PollReply};
@@ -52,22 +54,22 @@ impl World {
         self.wait(Duration::ZERO);
     }
 
-    /// Delivers changes to `keys` at `index`. A key that ends with `*` is a prefix.
+    /// Delivers changes to `keys` at `index`.
     fn change(&mut self, index: u64, keys: &[&str]) {
-        let mut encoded = Vec::new();
-        for name in keys {
-            let key = name.trim_end_matches('*').as_bytes();
-            ChangedKey { index, key, is_prefix: name.ends_with('*') }.encode(&mut encoded);
-        }
-        let through = EventId::end_of(index);
-        let answer = ChangesReply {
-            encoded: encoded.into(),
-            through,
-            log: self.log.clone(),
-            newest: through,
-        };
-        self.answer(Ok(PollReply::Changes(answer).into_reply()));
+        self.answer(Ok(changes(self.log.clone(), index, keys)));
     }
+}
+
+/// Returns the reply that reports changes to `keys` at `index`. A key that ends with `*` is a prefix.
+fn changes(log: Bytes, index: u64, keys: &[&str]) -> Reply {
+    let mut encoded = Vec::new();
+    for name in keys {
+        let key = name.trim_end_matches('*').as_bytes();
+        ChangedKey { index, key, is_prefix: name.ends_with('*') }.encode(&mut encoded);
+    }
+    let through = EventId::end_of(index);
+    let answer = ChangesReply { encoded: encoded.into(), through, log, newest: through };
+    PollReply::Changes(answer).into_reply()
 }
 
 impl Cache {
@@ -85,12 +87,16 @@ fn broadcast(prefixes: &[&str]) -> TrackingOptions {
     TrackingOptions { mode: TrackingMode::Broadcast, prefixes, ..reads() }
 }
 
-fn reply(cache: &Cache, index: u64, read: &[&str], changed: &[&str]) {
+fn footprint(index: u64, read: &[&str], changed: &[&str]) -> Footprint {
     let mut footprint = Footprint::default();
     footprint.index = index;
     read.iter().for_each(|key| footprint.add_read(key.as_bytes()));
     changed.iter().for_each(|key| footprint.add_changed(key.as_bytes()));
-    cache.handle_replies(cache.epoch(), &[footprint]);
+    footprint
+}
+
+fn reply(cache: &Cache, index: u64, read: &[&str], changed: &[&str]) {
+    cache.handle_replies(cache.epoch(), &[footprint(index, read, changed)]);
 }
 
 /// Takes the client's invalidations as text, with spaces between messages and commas between keys.

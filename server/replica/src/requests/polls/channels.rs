@@ -110,8 +110,10 @@ impl Channels {
                 job.poll(),
                 Some(Poll::Messages(it)) if it.port.starts_with(OTHER_SHARD_PORT)
             );
-            let encoded =
-                encoded.map(|it| if is_for_other_shard { for_other_shard(it) } else { it });
+            let encoded = encoded.map(|it| match is_for_other_shard {
+                true => for_other_shard(it, local.keystore.settings().serves_cluster_clients()),
+                false => it,
+            });
             bytes += encoded.as_ref().map_or(0, Bytes::len);
             let cluster = local.process.cluster.to_string().into();
             let messages = encoded.map(|encoded| MessagesReply { encoded, cluster });
@@ -161,17 +163,20 @@ impl Channels {
 }
 
 /// Filters `encoded` for a client port of another shard, by removing the messages that stay within
-/// this shard. If the last message is among those, it is kept with an empty payload, so that the
-/// port's cursor still advances past it.
-fn for_other_shard(encoded: Bytes) -> Bytes {
-    let is_needed = |it: &Message<'_>| it.audience == Audience::Port || it.reaches_other_shards();
+/// this shard. If the last message is among those, a marker for no port takes its place, so that
+/// the port's cursor still advances past it.
+fn for_other_shard(encoded: Bytes, serves_cluster_clients: bool) -> Bytes {
+    let is_needed = |it: &Message<'_>| {
+        it.audience == Audience::Port || it.reaches_other_shards(serves_cluster_clients)
+    };
     if Messages(&encoded).all(|it| is_needed(&it)) {
         return encoded;
     }
     let mut needed = Vec::new();
     Messages(&encoded).filter(is_needed).for_each(|it| it.encode(&mut needed));
     if let Some(last) = Messages(&encoded).last().filter(|it| !is_needed(it)) {
-        Message { payload: b"", ..last }.encode(&mut needed);
+        Message { id: last.id, audience: Audience::Port, channel: b"-", payload: b"" }
+            .encode(&mut needed);
     }
     needed.into()
 }

@@ -49,7 +49,7 @@ impl RedisHandler {
             Ok(None) => {}
             Ok(Some(mail)) => {
                 if may_fence && self.gets_invalidations() {
-                    self.invalidator().fence(now, None);
+                    self.invalidator().fence(now);
                 }
                 self.core.connection.push_mail(now, mail);
             }
