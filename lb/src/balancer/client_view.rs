@@ -47,8 +47,8 @@ impl Balancer {
         let is_recent = |at: Duration| self.now < at + FAILED_AFTER;
         let health = self.client_view.served_at.iter().map(|(id, served_at)| {
             let (is_connected, missing_slots) = match self.shard_reports().get(id) {
-                _ if *id == layout.own => (true, layout.moves.missing.count()),
-                Some((at, report)) => (is_recent(*at), report.moves.missing.count()),
+                _ if *id == layout.own => (true, layout.moves.missing.hash_slots().count()),
+                Some((at, report)) => (is_recent(*at), report.moves.missing.hash_slots().count()),
                 None => (false, 0),
             };
             let health = match (is_recent(*served_at), is_connected) {
@@ -61,9 +61,12 @@ impl Balancer {
         health.collect()
     }
 
-    /// Returns whether the cluster is a shard whose master is another load balancer.
+    /// Returns whether the cluster is a shard whose cluster clients know another load balancer as
+    /// its master.
     pub fn is_shard_replica(&self) -> bool {
-        self.established_layout().is_some() && self.shard().is_replica()
+        self.established_layout().is_some()
+            && self.serves_cluster_clients()
+            && self.shard().is_replica()
     }
 
     /// Returns the current [`ClientInfo`] of this shard, for its entry in `layout`.

@@ -93,18 +93,23 @@ impl Balancer {
         self.master_tracker.port.map(|port| port.process)
     }
 
-    fn serves_cluster_clients(&self) -> bool {
+    pub(super) fn serves_cluster_clients(&self) -> bool {
         self.cluster_settings().0.serves_cluster_clients()
     }
 
-    /// Returns whether Redis Cluster clients need a master and no sentinel is available for that
-    /// role.
+    /// Returns whether the cluster needs a master even without Sentinel clients. Redis Cluster
+    /// clients do, and the load balancers of a shard must agree on the order of its hosts.
+    fn always_needs_master(&self) -> bool {
+        self.serves_cluster_clients() || self.cluster_settings().0.shard_layout().is_some()
+    }
+
+    /// Returns whether the cluster needs a master and no sentinel is available for that role.
     pub fn needs_non_sentinel_master(&self) -> bool {
         let is_local = self.settings.client.ip().is_loopback();
         let live = self.registry.iter().filter(|entry| entry.is_live());
         let mut sentinels = live.flat_map(|entry| &entry.report.sentinels);
         !self.master_tracker.is_sentinel
-            && self.serves_cluster_clients()
+            && self.always_needs_master()
             && !sentinels.any(|it| is_local || !it.client.ip().is_loopback())
     }
 
@@ -118,18 +123,28 @@ impl Balancer {
         self.master_tracker.master
     }
 
-    /// Returns the master and its replicas, for `SENTINEL`, `CLUSTER`, `ROLE` and `INFO`.
+    /// Returns the master and its replicas, as the other shards know them.
+    pub fn shard(&self) -> Shard {
+        self.roles(self.always_needs_master())
+    }
+
+    /// Returns the master and its replicas, for `SENTINEL`, `CLUSTER`, `ROLE` and `INFO`. Without
+    /// cluster clients, that is the same with and without shards.
+    pub fn shard_for_clients(&self) -> Shard {
+        self.roles(self.serves_cluster_clients())
+    }
+
+    /// Returns the master and its replicas. Only sentinels count, unless it `includes_all`.
     ///
     /// Only Sentinel clients can be made to wait for a master. Redis Cluster clients give up
     /// quickly, so while there is no master they are given the load balancer that the leader will
     /// choose next, or else this one.
-    pub fn shard(&self) -> Shard {
+    fn roles(&self, includes_all: bool) -> Shard {
         let MasterTracker { list, master, .. } = &self.master_tracker;
         let own = self.settings.client;
         // A load balancer that is not the master reports itself as a replica, and some clients
         // refuse to write to a replica. So unless clients use Sentinel or Redis Cluster to find the
         // master, report this load balancer as a master without replicas.
-        let includes_all = self.serves_cluster_clients();
         if !includes_all && !self.master_tracker.is_sentinel {
             return Shard::single_node(own);
         }

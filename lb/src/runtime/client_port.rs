@@ -16,6 +16,7 @@ use base::os::sync::locked;
 use base::os::time::unix_ms;
 use cluster::control::{LbPort, OrderOutcome, Save};
 use cluster::discovery::ServerList;
+use cluster::spread_audit::{AUDIT, AuditRequest};
 use cluster::status::Routing;
 use cluster::status::{Status, json_statistics};
 use frontend::stats::{Stats, resets};
@@ -137,7 +138,7 @@ impl ClientPort {
 
 impl ShardSource for ClientPort {
     fn shard(&self) -> Shard {
-        self.balancer().shard()
+        self.balancer().shard_for_clients()
     }
 
     fn current_layout(&self, recorded: &Layout) -> Layout {
@@ -398,6 +399,9 @@ impl ClientPort {
             b"events" => stats::events(&self.balancer(), now),
             b"json" => json_statistics("status", &status()),
             b"json events" => json_statistics("events", &stats::event_list(&self.balancer(), now)),
+            _ if let Some(request) = AuditRequest::parse(what) => {
+                json_statistics(AUDIT, &self.counters.answer_audit(request))
+            }
             _ => {
                 let mut balancer = self.balancer();
                 if resets(what) {
@@ -545,7 +549,8 @@ mod tests {
             config_version: 7,
         };
         let balancer = Arc::new(Mutex::new(Balancer::new(settings, SavedState::default())));
-        let port = ClientPort::new(balancer, Policy::Leader, Instant::now(), Arc::default(), 5002);
+        let (started, counters) = (Instant::now(), Arc::default());
+        let port = ClientPort::new(balancer, Policy::Leader, started, counters, 5002, None);
         let mut batch = Batch::detached(vec![request.clone()]);
         port.answer_locally(&mut batch.responder(0));
         String::from_utf8(batch.out.text.to_vec()).unwrap()

@@ -90,7 +90,7 @@ impl Sentinel {
     pub(super) fn update(&mut self, balancer: &Balancer, inputs: &mpsc::Sender<Input>) {
         let name = balancer.cluster_settings().0.get(SENTINEL_NAME);
         self.name = name.unwrap_or_else(|| default_of(SENTINEL_NAME).to_owned());
-        self.shard = balancer.shard();
+        self.shard = balancer.shard_for_clients();
         let live = || balancer.registry().iter().filter(|entry| entry.contact == Contact::Live);
         // While no server is in contact, keep the last known list of other sentinels.
         if live().next().is_some() {

@@ -6,6 +6,9 @@
 //! all shards for `CLUSTER`, and presents an unsharded cluster as a single shard. Only
 //! `Registration::is_shard` tells whether the cluster really is part of a sharded deployment.
 //!
+//! Clients see the shards only if `cluster-clients` is on. Otherwise the load balancer forwards
+//! their requests, and the deployment looks like a single Redis.
+//!
 //! Servers do not know how a client is connected, so their `MOVED` errors have the owner's client
 //! address. The client's node replaces it with the address that fits the connection.
 
@@ -19,6 +22,7 @@ use model::commands::Spec;
 use model::commands::draft::check_slots;
 use model::message::TopicKind;
 use model::request::Request;
+use model::settings::ClusterSettings;
 use model::shards::{Announcement, ImportStage, Layout, ShardId, slot_of};
 use model::transaction::Reply;
 use protocol::Replies;
@@ -60,6 +64,15 @@ impl Registration {
     #[inline]
     pub(crate) fn is_shard(&self) -> bool {
         self.access.is_shard()
+    }
+
+    /// Returns whether the cluster has only database 0. That applies to a vacant cluster, and to a
+    /// shard of release 1.1.0 until its upgrade is complete.
+    pub(crate) fn lacks_databases(&self) -> bool {
+        self.is_shard() && {
+            let settings = self.access.settings();
+            settings.is_vacant() || settings.shard_layout().is_some_and(|it| !it.forwards())
+        }
     }
 
     /// Records that the client has completed a TLS handshake. A management command with the cluster
@@ -109,18 +122,24 @@ impl Registration {
         }
     }
 
-    /// Checks the keys of a command that is about to be queued in `MULTI`, so that the client is
-    /// redirected at once, as in Redis. `EXEC` checks all keys again, against the newest layout.
+    /// Checks the keys of a command for the database `db` that is about to be queued in `MULTI`, so
+    /// that a cluster client is redirected at once, as in Redis. `EXEC` checks the keys of all
+    /// clients, against the newest layout.
     ///
     /// # Errors
     /// Returns the reply for a misrouted command.
     #[inline]
-    pub(crate) fn check_queued(&self, spec: &Spec, command: Command<'_>) -> Result<(), Reply> {
-        if !self.is_shard() || spec.keys.is_empty() || !self.knows_users() {
+    pub(crate) fn check_queued(
+        &self,
+        db: u8,
+        spec: &Spec,
+        command: Command<'_>,
+    ) -> Result<(), Reply> {
+        if !self.is_shard() || db != 0 || spec.keys.is_empty() || !self.knows_users() {
             return Ok(());
         }
         let settings = self.access.settings();
-        let Some(layout) = settings.shard_layout() else { return Ok(()) };
+        let Some(layout) = visible_layout(&settings) else { return Ok(()) };
         // This node's copy of the layout may lag behind an import, so leave such slots to `EXEC`.
         // Redirecting could send the client back to the shard that has just sent it here.
         let imported = layout.moves.import.as_ref().map(|import| &import.slots);
@@ -128,10 +147,11 @@ impl Registration {
         self.check_slots(layout, spec.keys_of(command.args()).filter(|key| !is_imported(key)))
     }
 
-    /// Returns those of the shard channels `names` whose slots belong to another shard.
+    /// Returns those of the shard channels `names` whose messages no longer reach this shard,
+    /// because their slots belong to another one.
     pub(crate) fn moved_channels(&self, names: &BTreeSet<Bytes>) -> Vec<Bytes> {
         let settings = self.access.settings();
-        let Some(layout) = settings.shard_layout() else { return Vec::new() };
+        let Some(layout) = visible_layout(&settings) else { return Vec::new() };
         let is_moved = |name: &&Bytes| !layout.holds(slot_of(name)) && !is_arriving(layout, name);
         names.iter().filter(is_moved).cloned().collect()
     }
@@ -139,8 +159,8 @@ impl Registration {
     /// Checks that a subscriber of this port would receive all messages for the given topics.
     ///
     /// # Errors
-    /// Fails for shard channels of another shard. On a server's own port, which has no links to
-    /// other shards, it also fails for all other topics.
+    /// If `cluster-clients` is on, fails for shard channels of another shard. On a server's own
+    /// port, which has no links to other shards, fails for all topics that other shards publish to.
     pub(crate) fn check_topics<'a>(
         &self,
         kind: TopicKind,
@@ -148,7 +168,7 @@ impl Registration {
     ) -> Result<(), Reply> {
         let settings = self.access.settings();
         match settings.shard_layout() {
-            Some(layout) if kind == TopicKind::Shard => {
+            Some(layout) if kind == TopicKind::Shard && visible_layout(&settings).is_some() => {
                 self.check_slots(layout, names.filter(|name| !is_arriving(layout, name)))
             }
             // Only a load balancer has a `shard_source`, so this is a server's own port.
@@ -177,6 +197,12 @@ impl Registration {
             _ => error,
         })
     }
+}
+
+/// Returns the layout by which the clients of database 0 are redirected or refused, or `None` if
+/// they need not know of any.
+fn visible_layout(settings: &ClusterSettings) -> Option<&Layout> {
+    settings.shard_layout().filter(|_| settings.serves_cluster_clients() || settings.is_vacant())
 }
 
 /// Returns whether the slot of `channel` is being moved to this shard and may be handed over at any

@@ -34,7 +34,7 @@ pub struct Topology {
 pub enum ShardHealth {
     /// The shard serves its slots.
     Serving {
-        /// The number of slots that it refuses, because it [lacks their
+        /// The number of hash slots that it refuses, because it [lacks their
         /// keys](model::shards::Moves::missing).
         missing_slots: usize,
     },
@@ -99,7 +99,7 @@ impl Topology {
         let shards = layout.members.iter().filter_map(|member| {
             // Keep listing a removed shard until the new owners of its slots are known, so that
             // clients never see a slot without an owner.
-            let slots = layout.slots.slots_of(member.id).ranges().to_vec();
+            let slots = layout.slots.slots_of(member.id).hash_slots().ranges().to_vec();
             (!member.is_removed || !slots.is_empty() || member.id == layout.own).then(|| {
                 ShardNodes {
                     id: member.id,

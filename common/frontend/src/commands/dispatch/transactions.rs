@@ -27,13 +27,14 @@ impl Dispatcher {
         Ok(Request::Transaction(transaction))
     }
 
-    /// Adds a data command to the open `MULTI`, unless it belongs to another shard.
+    /// Adds a data command to the open `MULTI`, unless its client must send it to another shard.
     pub(super) fn enqueue_data(
         &mut self,
         spec: &Spec,
         command: Command<'_>,
     ) -> Result<Request, Reply> {
-        self.node.iter().try_for_each(|node| node.check_queued(spec, command))?;
+        let db = self.queue.as_ref().map_or(self.profile.db, |queue| queue.profile.db);
+        self.node.iter().try_for_each(|node| node.check_queued(db, spec, command))?;
         self.enqueue(None, command)
     }
 

@@ -74,7 +74,7 @@ impl Dispatcher {
                 }
                 return self.enqueue(Some(verb), command);
             }
-            (Verb::Select, _) if self.selects_database_on_shard(command) => {
+            (Verb::Select, _) if self.selects_unavailable_database(command) => {
                 return Err(Reply::static_error("ERR SELECT is not allowed in cluster mode"));
             }
             // The host's Redis configuration declares this database with its `databases` directive,
@@ -165,9 +165,10 @@ impl Dispatcher {
         Parsed::Login(Login::End)
     }
 
-    fn selects_database_on_shard(&self, command: Command<'_>) -> bool {
+    fn selects_unavailable_database(&self, command: Command<'_>) -> bool {
         let number = command.args().nth(1).and_then(commands::integer);
-        number.is_some_and(|it| it != 0) && self.node.as_ref().is_some_and(|node| node.is_shard())
+        number.is_some_and(|it| it != 0)
+            && self.node.as_ref().is_some_and(|node| node.lacks_databases())
     }
 
     /// Returns whether a `SELECT` names a database that is beyond the store's limit, but that Redis
