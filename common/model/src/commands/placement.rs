@@ -90,6 +90,7 @@ impl Spec {
             | "function|flush"
             | "function|restore"
             | "script|flush"
+            | "config|set"
             | super::CHANGE_SETTINGS => visit(Place::AllShards),
             "scan" => {
                 let cursor = args.next().and_then(|arg| parse_cursor(arg).ok());
