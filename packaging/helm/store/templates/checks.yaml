@@ -74,3 +74,4 @@ and no other one is, those that stay are a majority by themselves.
 {{- end }}
 {{- end }}
 {{- end }}
+{{- end }}
