@@ -8,6 +8,7 @@
 # `null`, as in `podSecurityContext.runAsUser: null` for OpenShift.
 majorityWaitSeconds: 86400
 shards: 0
+clusterClients: ""
 networkPolicy:
   enabled: false
   allowExternal: true

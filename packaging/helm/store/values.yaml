@@ -4,10 +4,14 @@
 architecture: replication
 # 1, 3 or 5. It counts all hosts, as each takes reads and writes.
 replicaCount: 3
-# The number of shards, each with `replicaCount` hosts. Shards require Redis Cluster clients, and
-# changing their number moves slots between them. 0 runs an ordinary cluster, which serves all
-# clients. A shard cannot become an ordinary cluster again.
+# The number of shards, each with `replicaCount` hosts. 0 runs an ordinary cluster. An installation
+# that has data keeps its databases whole on the first shard when it gets more, unless
+# `clusterClients` is true. A shard cannot become an ordinary cluster again.
 shards: 0
+# With shards: true makes Redis clients in database 0 route for themselves, as for a Redis
+# Cluster. With false, all clients use the one service. Empty leaves the setting `cluster-clients`
+# as it is, which is on for shards that began without data.
+clusterClients: ""
 
 # Build packaging/Containerfile, and push it to your registry.
 image:

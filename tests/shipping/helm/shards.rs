@@ -41,7 +41,10 @@ fn shards_reconnect_after_pod_restarts_and_resize_on_upgrade_and_rollback() {
         let expect_shards = |cluster: &Cluster, count| {
             let status = cluster.run("kubectl exec store-0 -- store status").out;
             assert_eq!(status.matches(" serving ").count(), count, "{status}");
-            assert!(!status.contains(" none ") && !status.contains("not served"), "{status}");
+            // The fourth column of the table of shards has the slots.
+            let mut rows = status.lines().filter(|line| line.contains(" serving "));
+            assert!(rows.all(|row| row.split_whitespace().nth(3) != Some("none")), "{status}");
+            assert!(!status.contains("does not serve"), "{status}");
         };
         cluster.upgrade("--set shards=3 --wait");
         expect_shards(cluster, 3);
@@ -79,6 +82,12 @@ fn a_timed_out_upgrade_can_be_lowered_and_a_rollback_keeps_shards_with_slots() {
         cluster.try_upgrade("--set shards=3 --timeout 3s").expect(1);
         assert_eq!(ask_first("GET foo"), "1");
         cluster.upgrade("--set shards=2 --wait");
+
+        // Clients keep using the first service, wherever their database is.
+        cluster.run("kubectl exec store-0 -- store shards move --database 0 --to 2");
+        assert_eq!(ask_first("GET foo"), "1");
+        cluster.run("kubectl exec store-0 -- store shards move --database 0 --to 1");
+        cluster.upgrade("--set shards=2 --set clusterClients=true --wait");
         assert_eq!(follow_redirection(cluster, "GET foo"), "1");
 
         // The first revision has no hook that could drain the second shard.

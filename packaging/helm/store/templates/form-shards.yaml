@@ -34,15 +34,20 @@ shards needs a pre-rollback hook.
 
 {{- if $events }}
 ---
-# Moves all slots off the shards that this revision does not have, and removes those shards. If that
-# fails, the upgrade or rollback does not begin.
+# Moves all slots and databases off the shards that this revision does not have, and removes those
+# shards. If that fails, the upgrade or rollback does not begin.
 {{ include "store.shardsJob" (list . (join "," $events) (list "remove" (printf "--above=%d" $wanted) (print "--lb=" (first $hosts)))) }}
 {{- end }}
 
 {{- if .Values.shards }}
-{{- $args := concat (list "form" "--wait=5m" "--balance") (ternary (list) (list "--readmit") (empty .Values.restore.args)) $hosts }}
+{{- $args := concat (list "form" "--wait=5m" "--auto-balance") (ternary (list) (list "--readmit") (empty .Values.restore.args)) }}
+{{- if has (toString .Values.clusterClients) (list "true" "false") }}
+{{- $args = append $args (print "--cluster-clients=" .Values.clusterClients) }}
+{{- end }}
+{{- $args = concat $args $hosts }}
 ---
-# Joins the shards into one deployment, and moves slots to new shards. It is safe to run repeatedly.
+# Joins the shards into one deployment, and moves slots to new shards unless database 0 stays whole.
+# It is safe to run repeatedly.
 {{ include "store.shardsJob" (list . "post-install,post-upgrade,post-rollback" $args) }}
 {{- end }}
 
