@@ -20,12 +20,14 @@ fn a_new_shard_receives_the_users_functions_and_settings() {
         ("ACL SETUSER app on >pw ~f* +@read", "+OK"),
         ("ACL SETUSER default -keys", "+OK"),
         ("CONFIG SET maxmemory 100mb timeout 600", "+OK"),
+        ("CONFIG SET maxmemory-policy allkeys-lru notify-keyspace-events Ex", "+OK"),
     ]);
     let library = "#!lua name=jobs\nredis.register_function('one', function() return 1 end)";
     assert_eq!(first.call(&["FUNCTION", "LOAD", library]), "jobs");
 
     start_cluster(&deployment, "--requirepass secret");
     home.store(&format!("shards add {}", deployment.address(2))).expect(0);
+    home.store("shards move --database 0 --to 2").expect(0);
     assert!(deployment.accepts(2, "shop pw"));
     let mut second = deployment.connect(2);
     second.expect(&[("AUTH app pw", "+OK"), ("GET foo", "1")]);
@@ -35,6 +37,8 @@ fn a_new_shard_receives_the_users_functions_and_settings() {
         ("FCALL one 0", ":1"),
         ("CONFIG GET timeout", "[timeout, 600]"),
         ("CONFIG GET maxmemory", "[maxmemory, 104857600]"),
+        ("CONFIG GET maxmemory-policy", "[maxmemory-policy, allkeys-lru]"),
+        ("CONFIG GET notify-keyspace-events", "[notify-keyspace-events, xE]"),
     ]);
     home.store("config get backup-to --shard 2").expect(0).says(&format!("{place}/shard-2"));
     deployment.await_no_difference();
@@ -43,6 +47,22 @@ fn a_new_shard_receives_the_users_functions_and_settings() {
     second.expect(&[("CONFIG SET maxmemory 200mb", "+OK")]);
     home.store("restart --all --force --keep 7 --dir second").expect(0);
     deployment.await_difference("keep");
+}
+
+#[test]
+fn a_removed_shard_that_is_added_again_receives_what_it_has_missed() {
+    let deployment = Deployment::with_three_databases();
+    deployment.0.store("shards remove 2").expect(0);
+    let mut client = deployment.connect(1);
+    let library = "#!lua name=jobs\nredis.register_function('one', function() return 1 end)";
+    assert_eq!(client.call(&["FUNCTION", "LOAD", library]), "jobs");
+    client
+        .expect(&[("ACL SETUSER app on >pw ~* +@read", "+OK"), ("CONFIG SET timeout 600", "+OK")]);
+
+    deployment.0.store(&format!("shards add {}", deployment.address(2))).expect(0);
+    deployment.await_no_difference();
+    deployment.give_database(3, 2);
+    deployment.select(1, 3).expect(&[("FCALL one 0", ":1")]);
 }
 
 #[test]

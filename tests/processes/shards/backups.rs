@@ -187,3 +187,53 @@ fn scheduled_backups_follow_a_move_and_restore_the_deployment() {
     deployment.start_restored();
     deployment.connect(1).expect(&[("GET bar", "1"), ("GET foo", "3")]);
 }
+
+#[test]
+fn whole_databases_are_backed_up_and_restored_on_their_shards() {
+    let deployment = Deployment::with_three_databases();
+    let home = &deployment.0;
+    home.store("backup before").expect(0);
+    deployment.give_database(3, 2);
+    deployment.give_database(0, 2);
+    home.store("backup after").expect(0).complains("cover all slots and databases");
+    home.store("backup rdb --rdb valkey").expect(0).complains("1 item").complains("2 items");
+    deployment.destroy();
+
+    fs::create_dir(deployment.path("gap")).unwrap();
+    for (id, source) in [(1, "after"), (2, "before")] {
+        let file = |set| deployment.path(&format!("{set}/shard-{id}.backup"));
+        fs::copy(file(source), file("gap")).unwrap();
+    }
+    deployment.restore("gap").expect(1).complains("database 3 of shard 2");
+
+    deployment.restore("after").expect(0);
+    deployment.start_restored();
+    assert_eq!(deployment.databases(), ["1-2,4-255", "0,3"]);
+    deployment.expect_three_databases(1);
+    home.store("config get cluster-clients").expect(0).says("false");
+    deployment.give_database(0, 1);
+    deployment.expect_three_databases(2);
+}
+
+#[test]
+fn a_readmitted_shard_serves_a_database_that_it_lacks_only_once_the_loss_is_accepted() {
+    let deployment = Deployment::with_three_databases();
+    let home = &deployment.0;
+    deployment.give_database(3, 2);
+    home.store("backup all").expect(0);
+    deployment.give_database(0, 2);
+
+    home.store("down --shard 2").expect(0);
+    deployment.share_key("copy");
+    deployment.restore("all --shard 2 --dir copy").expect(0);
+    deployment.add_cluster("copy", 3);
+    let form = deployment.form(&[1, 3]);
+    home.store(&format!("{form} --readmit")).expect(0).says("lacks the keys of database 0");
+    assert!(deployment.await_finding("slots-missing").contains("database 0"));
+    deployment.select(1, 3).expect(&[("GET key", "3")]);
+    assert!(deployment.connect(1).ask("GET key").starts_with("-CLUSTERDOWN"));
+
+    home.store(&format!("{form} --accept-loss")).expect(0);
+    deployment.await_reply(1, "GET key", "nil");
+    deployment.select(3, 5).expect(&[("GET key", "5")]);
+}

@@ -1,6 +1,6 @@
 //! Tests adding and removing shards and moving slots, in deployments that run on one machine.
 
-mod losses;
+pub(super) mod losses;
 
 use std::net::SocketAddr;
 
@@ -41,6 +41,7 @@ fn a_cluster_grows_into_shards_and_shrinks_again_without_losing_keys() {
     let deployment = Deployment::start("");
     let home = &deployment.0;
     fill(&mut deployment.connect(1), 3000, "'SET', 'key:' .. i, i");
+    home.store("config set cluster-clients true").expect(0);
     let check_keys = || {
         for number in (1..=3000).step_by(97) {
             assert_eq!(routed(&deployment, &format!("GET key:{number}")), number.to_string());
@@ -56,7 +57,7 @@ fn a_cluster_grows_into_shards_and_shrinks_again_without_losing_keys() {
         "{grown:?}"
     );
     check_keys();
-    home.store("shards balance").expect(0).says("No slots need to move");
+    home.store("shards balance").expect(0).says("Nothing needs to move");
 
     home.store("shards remove 2 --dry-run").expect(0).says("Would move");
     assert_eq!(sizes(&deployment, [1, 2, 3]), grown);
@@ -83,6 +84,7 @@ fn an_added_cluster_gets_slots_and_the_first_shard_can_be_removed() {
     let deployment = Deployment::start("");
     deployment.add_cluster("second", 2);
     ask_all(&mut deployment.connect(1), "SET foo 1; SET bar 2");
+    deployment.0.store("config set cluster-clients true").expect(0);
     let add = format!("shards add {}", deployment.address(2));
     deployment.0.store(&format!("{add} --dry-run")).expect(0).says("Would move 8192 slots");
     deployment.connect(2).expect(&[("GET bar", "nil")]);
@@ -266,6 +268,7 @@ fn a_target_with_a_delayed_flush_refuses_slots() {
     let deployment = Deployment::start("");
     deployment.add_cluster("second", 2);
     deployment.connect(1).expect(&[("SET foo 1", "+OK")]);
+    deployment.0.store("config set cluster-clients true").expect(0);
     let mut memcached = Connection::open(deployment.address(2)).unwrap();
     assert_eq!(memcached.ask("flush_all 3600\r\n").unwrap(), "OK");
 

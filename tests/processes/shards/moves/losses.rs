@@ -9,7 +9,7 @@ use support::eventually;
 use super::{Deployment, MOVE_FOO, sizes};
 
 /// Changes the layout of a shard, as a step of an operator's command does.
-fn change_layout(
+pub(in crate::shards) fn change_layout(
     deployment: &Deployment,
     shard: u16,
     change: impl Fn(&mut Layout),

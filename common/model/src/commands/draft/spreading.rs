@@ -113,11 +113,14 @@ fn passes(transaction: &Transaction, calls: &[u8]) -> bool {
 }
 
 /// Returns whether a client that polls for these `prefixes` depends on its watch. One that waits for
-/// a lock watches the lock and its queue, and otherwise checks them at intervals.
+/// a lock watches `NAME.lock` and `NAME.queue`, and can check them at intervals instead.
 fn needs_watch(prefixes: &[Bytes]) -> bool {
     match prefixes {
         [] => false,
-        [lock, queue] => queue.strip_suffix(b".queue") != Some(&lock[..]),
+        [lock, queue] => {
+            let name = lock.strip_suffix(b".lock");
+            name.is_none() || name != queue.strip_suffix(b".queue")
+        }
         _ => true,
     }
 }
