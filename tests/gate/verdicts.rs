@@ -32,6 +32,7 @@ const STEPS: [&str; 22] = [
     "tests/clients/run_restarts",
     "tests/clients/run_redis",
     "tests/clients/run_shards",
+    "tests/clients/run_forwarding",
     "tests/clients/run_watch",
     "tests/packages/image",
 ];

@@ -8,7 +8,7 @@ const path = require('path');
 const util = require('util');
 
 const [, , name, mode, host, port] = process.argv;
-const { CA, HITS, IDS, KEY, LIMIT, LOGIN, SETTINGS, STREAM, UNTIL } = process.env;
+const { CA, HITS, IDS, KEY, LIMIT, LOGIN, SESSIONS, SETTINGS, STREAM, UNTIL } = process.env;
 const url = `${CA ? 'rediss' : 'redis'}://${LOGIN ? `${LOGIN}@` : ''}${host}:${port}`;
 const ca = CA && fs.readFileSync(CA);
 
@@ -89,7 +89,8 @@ async function admits(limiter, user) {
 async function session(c) {
   const AsyncFunction = session.constructor;
   const scope = { c, saved: {}, nodeRedis, ioredis, admits, once, require };
-  const lines = fs.readFileSync(path.join(__dirname, `${name}.txt`), 'utf8').trimEnd().split('\n');
+  const file = path.join(SESSIONS ?? __dirname, `${name}.txt`);
+  const lines = fs.readFileSync(file, 'utf8').trimEnd().split('\n');
   for (const line of lines) {
     console.log(line);
     if (line.startsWith('#')) continue;
@@ -105,6 +106,8 @@ async function session(c) {
 
 const ADD = "return redis.call('hincrby', KEYS[1], 'count', ARGV[1])";
 const key = (word) => `${name}:${word}`;
+// The hash tag lets a transaction run in a spread database too.
+const tagged = (word) => `{${name}}:${word}`;
 
 // Adds 1 with WATCH. `execute` says whether the transaction has taken effect.
 async function addIfUnchanged(c, execute) {
@@ -122,7 +125,7 @@ async function nodeRedisRound(c) {
   // These leave in one pipeline.
   const [counted, [debit, credit], added] = await Promise.all([
     c.incr(key('counter')),
-    c.multi().decr(key('from')).incr(key('to')).exec(),
+    c.multi().decr(tagged('from')).incr(tagged('to')).exec(),
     c.eval(ADD, { keys: [key('hash')], arguments: ['1'] }),
   ]);
   assert.equal(debit + credit, 0);
@@ -132,7 +135,7 @@ async function nodeRedisRound(c) {
 async function ioredisRound(c) {
   if (!c.add) c.defineCommand('add', { numberOfKeys: 1, lua: ADD });
   const watched = await addIfUnchanged(c, (multi) => multi.exec());
-  const [[, debit], [, credit]] = await c.multi().decr(key('from')).incr(key('to')).exec();
+  const [[, debit], [, credit]] = await c.multi().decr(tagged('from')).incr(tagged('to')).exec();
   assert.equal(debit + credit, 0);
   const pipeline = c.pipeline().get(key('counter')).incr(key('counter')).add(key('hash'), 1);
   const [[failed, before], [, counted], [, added]] = await pipeline.exec();

@@ -63,7 +63,7 @@ function scan_all(Redis $c, string $pattern): array
 function session(object $c): void
 {
     global $name;
-    foreach (file(__DIR__ . "/$name.txt", FILE_IGNORE_NEW_LINES) as $line) {
+    foreach (file((getenv('SESSIONS') ?: __DIR__) . "/$name.txt", FILE_IGNORE_NEW_LINES) as $line) {
         say($line);
         try {
             if ($line[0] !== '#') {
@@ -81,7 +81,7 @@ function round_of(Redis $c): array
         $c->watch('php:watched');
         $watched = (int) $c->get('php:watched') + 1;
     } while (!$c->multi()->set('php:watched', $watched)->exec());
-    [$debit, $credit] = $c->multi()->decr('php:from')->incr('php:to')->exec();
+    [$debit, $credit] = $c->multi()->decr('{php}:from')->incr('{php}:to')->exec();
     if ($debit + $credit !== 0) {
         throw new Exception("half a transaction: $debit and $credit");
     }

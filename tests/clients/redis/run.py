@@ -7,7 +7,8 @@ cut      increments $KEY once, which may fail; with SETTINGS=default, with the c
 failure  reads from a cluster that cannot answer: the client `fails` or `misses`
 streams  prints XINFO STREAM of $STREAM, and XREAD from each of $IDS, as lines of JSON
 
-$LOGIN is name:password, $CA the authority of a server that speaks TLS.
+$LOGIN is name:password, $CA the authority of a server that speaks TLS. $SESSIONS names another
+directory with CLIENT.txt.
 """
 
 import asyncio
@@ -43,7 +44,8 @@ def django():
     from django.core.cache import cache
 
     backend = "django.core.cache.backends.redis.RedisCache"
-    default = {"BACKEND": backend, "LOCATION": f"redis://{host}:{port}"}
+    login = f"{os.environ['LOGIN']}@" if "LOGIN" in os.environ else ""
+    default = {"BACKEND": backend, "LOCATION": f"redis://{login}{host}:{port}"}
     if mode == "cut":
         default["KEY_FUNCTION"] = lambda key, *_: key
     settings.configure(CACHES={"default": default}, SECRET_KEY="for tests")
@@ -81,7 +83,7 @@ def until(condition):
 def session(client):
     sys.displayhook = lambda value: print("   ", repr(value))
     scope = {**globals(), "c": client}
-    path = Path(__file__).with_name(f"{name.rstrip('-23')}.txt")
+    path = Path(os.environ.get("SESSIONS", Path(__file__).parent), f"{name.rstrip('-23')}.txt")
     for line in path.read_text().splitlines():
         print(line)
         try:
@@ -106,7 +108,8 @@ def redis_py_rounds(c):
         with c.lock(f"{name}:lock", timeout=300, sleep=0.01):
             locked = int(c.get(f"{name}:locked") or 0) + 1
             c.set(f"{name}:locked", locked)
-        debit, credit = c.pipeline().decr(f"{name}:from").incr(f"{name}:to").execute()
+        # The hash tag lets the transaction run in a spread database too.
+        debit, credit = c.pipeline().decr(f"{{{name}}}:from").incr(f"{{{name}}}:to").execute()
         assert debit + credit == 0, (debit, credit)
         yield counted, watched, locked, credit, add([f"{name}:hash"], [1])
 
@@ -123,7 +126,7 @@ def django_rounds(cache):
         assert request.get("visits", 0) == visits, (request.items(), visits)
         request["visits"] = visits = visits + 1
         request.save()
-        pages = {f"{os.getpid()}:{page}": visits for page in ["a", "b"]}
+        pages = {f"{{{os.getpid()}}}:{page}": visits for page in ["a", "b"]}
         cache.set_many(pages, 300)
         assert cache.get_many(pages) == pages
         yield (cache.incr("counter"),)

@@ -15,7 +15,7 @@ options[:error_handler] = ->(exception:, **) { abort exception.message } if %w[s
 
 def session(c)
   scope = binding
-  File.readlines("#{__dir__}/rails.txt", chomp: true).each do |line|
+  File.readlines("#{ENV.fetch('SESSIONS', __dir__)}/rails.txt", chomp: true).each do |line|
     puts line
     puts "    #{scope.eval("[#{line}]").inspect}" unless line.start_with?('#')
   rescue StandardError => e

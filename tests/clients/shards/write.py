@@ -1,22 +1,39 @@
-"""Writes numbered keys with the cluster client of redis-py or Valkey GLIDE. See ../run_shards."""
+"""Writes numbered keys with the cluster client of redis-py or Valkey GLIDE, or with the plain
+client of redis-py. See ../run_shards."""
 
 import asyncio
+import collections
 import itertools
 import os
 import sys
 from pathlib import Path
 
 import glide
+import redis
 from redis.cluster import ClusterNode, RedisCluster
 
 HOSTS = os.environ["HOSTS"].split()
 CA, PASSWORD = os.environ.get("CA"), os.environ.get("PASSWORD")
+ACCESS = {"password": PASSWORD, "ssl": True, "ssl_ca_certs": CA} if CA else {}
 
 
 async def with_redis_py():
-    access = {"password": PASSWORD, "ssl": True, "ssl_ca_certs": CA} if CA else {}
-    client = RedisCluster(startup_nodes=[ClusterNode(host, 6379) for host in HOSTS], **access)
+    client = RedisCluster(startup_nodes=[ClusterNode(host, 6379) for host in HOSTS], **ACCESS)
     return lambda key, value: asyncio.to_thread(client.set, key, value)
+
+
+async def with_plain_client():
+    """Uses database 1. Like a TCP proxy, it turns to the next host if its host is down."""
+    clients = collections.deque(redis.Redis(host, db=1, **ACCESS) for host in HOSTS)
+
+    async def write(key, value):
+        try:
+            await asyncio.to_thread(clients[0].set, key, value)
+        except redis.ConnectionError:
+            clients.rotate()
+            raise
+
+    return write
 
 
 async def with_glide():
@@ -34,7 +51,8 @@ async def with_glide():
 
 
 async def main(name):
-    write = await {"redis-py": with_redis_py, "glide": with_glide}[name]()
+    connect = {"redis-py": with_redis_py, "plain": with_plain_client, "glide": with_glide}[name]
+    write = await connect()
     for number in itertools.count(1):
         while True:
             await asyncio.sleep(0.02)
