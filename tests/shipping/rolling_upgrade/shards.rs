@@ -1,5 +1,6 @@
 //! Upgrades a deployment of two shards under writes, and rolls it back once. Slots move in each
-//! phase, in particular between an old and a new leader.
+//! phase, in particular between an old and a new leader. Forwarding begins only once all nodes are
+//! upgraded, and cluster clients are redirected throughout.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -139,8 +140,68 @@ impl Deployment {
         self.await_writes();
     }
 
+    /// Checks that each shard redirects a cluster client for the tag that stays on the other one.
+    fn assert_redirects(&self) {
+        for (shard, tag) in [(1, "{d}"), (2, "{c}")] {
+            let reply = self.ask(shard, &["LLEN", tag]);
+            let is_redirected = reply.ends_with(&format!(" {}", self.lb(3 - shard)));
+            assert!(reply.starts_with("-MOVED ") && is_redirected, "at shard {shard}: {reply}");
+        }
+    }
+
+    /// Returns the first reply of a shard's load balancer that is not due to an outage.
+    fn ask(&self, shard: u16, arguments: &[&str]) -> String {
+        eventually("the shard replies", PATIENCE, || {
+            let reply = Redis::open(self.lb(shard)).and_then(|mut it| it.try_call(arguments));
+            let reply = reply.map_err(|error| error.to_string())?;
+            if is_of_outage(&reply) { Err(reply) } else { Ok(reply) }
+        })
+    }
+
+    /// Checks that the shards refuse what release 1.1.0 refuses: other databases, and memcached's
+    /// protocol.
+    fn assert_forwards_nothing(&self) {
+        self.assert_redirects();
+        for shard in [1, 2] {
+            let reply = self.ask(shard, &["SELECT", "1"]);
+            assert!(reply.starts_with("-ERR "), "at shard {shard}: {reply}");
+            let reply = Connection::open(self.lb(shard)).unwrap().set("early", "1").unwrap();
+            assert!(reply.starts_with("SERVER_ERROR "), "at shard {shard}: {reply}");
+        }
+    }
+
+    /// Waits until both load balancers forward, and then uses each for what the other has written.
+    fn assert_forwards(&self) {
+        let open = |shard| {
+            eventually("the load balancer forwards", PATIENCE, || {
+                let mut client = Redis::open(self.lb(shard)).map_err(|error| error.to_string())?;
+                match [client.ask("SELECT 1"), client.ask("EXISTS none")] {
+                    replies if replies == ["+OK", ":0"] => Ok(client),
+                    replies => Err(replies.join(", ")),
+                }
+            })
+        };
+        let [mut first, mut second] = [1, 2].map(open);
+        first.expect(&[("MSET c 1 d 2", "+OK")]);
+        second.expect(&[("MGET c d", "[1, 2]")]);
+        self.home.store("shards move --database 1 --to 2").expect(0);
+        first.expect(&[("RENAME c d", "+OK")]);
+        second.expect(&[("MGET c d", "[nil, 1]")]);
+
+        let mut clients = [1, 2].map(|shard| Connection::open(self.lb(shard)).unwrap());
+        for (writer, tag) in [(0, "c"), (0, "d"), (1, "c"), (1, "d")] {
+            let key = format!("{{{tag}}}:{writer}");
+            assert_eq!(clients[writer].set(&key, tag).unwrap(), "STORED");
+            assert_eq!(clients[1 - writer].get(&key).unwrap().as_deref(), Some(tag));
+        }
+        self.assert_redirects();
+    }
+
     fn play(&self, old: &str, new: &str) {
+        // In release 1.1.0, shards redirect whatever this setting is.
+        self.run(old, "config set cluster-clients false").expect(0);
         self.await_writes();
+        self.assert_forwards_nothing();
         // Both shards keep the release's format, so slots can move between them.
         self.switch_first_nodes(new);
         self.lead(1, "srv-1");
@@ -148,15 +209,18 @@ impl Deployment {
         self.await_format(LAST.format);
         self.move_slot(new, "b", 2);
         self.move_slot(old, "a", 1);
+        self.assert_forwards_nothing();
 
         // The release reads what the new servers have recorded about those moves.
         self.switch_first_nodes(old);
         self.lead(1, "srv-1");
         self.move_slot(old, "a", 2);
+        self.assert_forwards_nothing();
 
         self.run(new, "restart --all").expect(0);
         self.await_format(Versions::own().newest);
         self.move_slot(new, "b", 1);
+        self.assert_forwards();
     }
 }
 

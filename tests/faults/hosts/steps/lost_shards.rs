@@ -133,16 +133,24 @@ fn recover(run: &mut Run) {
     run.wait("the standby has the layout", |run| {
         let copy = format!("store backup standby.backup --from $({find_server})");
         shell(&run.site.hosts[standby].volume.path, "rm -f standby.backup");
-        let slots = ask(&mut run.site.access.log_in(ip, PORT)?, "CLUSTER SLOTS");
-        slots.and_then(|_| run.types(standby, &copy))
+        // Only a host that has the layout can list the slots, or forward a read to another shard.
+        let probe = if run.site.setup.cluster_clients { "CLUSTER SLOTS" } else { "LLEN list" };
+        let reply = ask(&mut run.site.access.log_in(ip, PORT)?, probe)?;
+        ensure(reply != ":0", || reply)?;
+        run.types(standby, &copy)
     });
     let line = run.site.hosts[standby].stop_shard(3).expect("the standby runs");
 
     // The move cannot end while the standby is down.
     let moving = run.spawn(voters[0], &move_line());
     run.wait("the third shard serves the slot", |run| {
-        let mut connection = run.site.access.log_in(run.site.hosts[voters[0]].ip, PORT)?;
-        ask(&mut connection, &format!("GET {KEY}"))
+        let ip = run.site.hosts[voters[0]].ip;
+        // A read alone proves nothing, because the host may forward it to the source.
+        let status = run.json(voters[0], &format!("status --lb {ip}:{PORT}"))?;
+        let third = &status["shards"][2];
+        let has_slot = third["slots"].as_array().is_some_and(|ranges| !ranges.is_empty());
+        ensure(has_slot, || third.to_string())?;
+        ask(&mut run.site.access.log_in(ip, PORT)?, &format!("GET {KEY}"))
     });
     stop_shard(run, 3);
     drop(moving);

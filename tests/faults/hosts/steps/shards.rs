@@ -1,13 +1,21 @@
 //! The step of a fault test that grows the cluster into three shards, moves slots between them,
 //! repairs a mishap of the third shard, and removes the added shards again.
+//!
+//! With `cluster-clients`, adding the shards spreads database 0, and the clients follow redirections.
+//! Otherwise the database first moves as a whole, and the clients' hosts forward their requests.
 
 use super::lost_shards;
+use crate::hosts::access::{PORT, ask};
 use crate::hosts::guide;
 use crate::hosts::run::{Run, ensure};
 use crate::hosts::volume::shell;
 
 /// Adds 8 MB of keys, so that a move lasts long enough to be disturbed.
 const BALLAST: &str = "EVAL for\ti=1,8000\tdo\tredis.call('SET',i,string.rep('x',1000))end 0";
+
+/// Counts the keys of [`BALLAST`]. For a client without a cluster mode, the database must be whole.
+const COUNT_BALLAST: &str =
+    "EVAL local\tn=0\tfor\ti=1,8000\tdo\tn=n+redis.call('EXISTS',i)end\treturn(n) 0";
 
 pub(super) fn reshard(run: &mut Run) {
     let voters = run.site.voters();
@@ -25,6 +33,13 @@ pub(super) fn reshard(run: &mut Run) {
         start_shard(run, number, &voters, "");
     }
     operate(run, &format!("{add} --wait 30s"));
+    if !run.site.setup.cluster_clients {
+        for to in [2 + run.dice.below(2), 1 + run.dice.below(3)] {
+            operate(run, &format!("move --database 0 --to {to}"));
+            await_ballast(run, COUNT_BALLAST);
+        }
+        operate(run, "spread --force");
+    }
     for _ in 0..2 {
         let to = 1 + run.dice.below(3);
         operate(run, &format!("move --key list --key jobs --slots 0-2000 --to {to}"));
@@ -32,17 +47,39 @@ pub(super) fn reshard(run: &mut Run) {
     // Drain the third shard, and leave some of the keys on the second one for the final removal.
     operate(run, "move --slots 0-8191 --to 1");
     operate(run, "move --slots 8192-16383 --to 2");
+    assert_only_cluster_clients_are_redirected(run);
     lost_shards::play(run);
     operate(run, "remove --above 1");
 
     (2..=4).for_each(|number| stop_shard(run, number));
-    run.wait("all keys are back", |run| {
-        let count = run.redis(
-            voters[0],
-            "EVAL local\tn=0\tfor\ti=1,8000\tdo\tn=n+redis.call('EXISTS',i)end\treturn(n) 0",
-        )?;
+    if run.site.setup.cluster_clients {
+        await_ballast(run, COUNT_BALLAST);
+    } else {
+        let keys = Vec::from_iter((1..=8000).map(|key| key.to_string()));
+        await_ballast(run, &format!("EXISTS {}", keys.join(" ")));
+    }
+}
+
+/// Waits until the command `line` counts all keys of [`BALLAST`].
+fn await_ballast(run: &mut Run, line: &str) {
+    run.wait("all keys are there", |run| {
+        let count = run.redis(run.site.voters()[0], line)?;
         ensure(count == ":8000", || count)
     });
+}
+
+/// Reads a key of the second shard at the hosts of the first.
+fn assert_only_cluster_clients_are_redirected(run: &mut Run) {
+    for host in run.site.voters() {
+        let is_redirected = run.wait("the host redirects or forwards", |run| {
+            let mut connection = run.site.access.log_in(run.site.hosts[host].ip, PORT)?;
+            match ask(&mut connection, "EXISTS {a}") {
+                Err(error) if error.starts_with("-MOVED ") => Ok(true),
+                reply => reply.map(|_| false),
+            }
+        });
+        assert_eq!(is_redirected, run.site.setup.cluster_clients);
+    }
 }
 
 /// Starts `hosts` of the cluster in the directory `shard-NUMBER`, whose voters are on the machines of
