@@ -8,19 +8,23 @@ use super::family::Compared;
 use super::generator::{CALLING_SCRIPTS, KEEPER, Round};
 use super::newer;
 use super::notifications::Listeners;
+use super::placement::{Judge, Placement};
 use super::reply::Reply;
 use super::sides::{Side, Sides, words};
 
 /// Plays a round at our address and that of Redis. The error tells of the first difference.
+/// `placement` is needed if our address is that of a shard.
 pub(super) fn play(
     round: &Round,
     addresses: [SocketAddr; 2],
     mut listeners: Option<&mut Listeners>,
+    placement: Option<&Placement>,
 ) -> Result<(), String> {
     let mut pairs = [(); KEEPER + 1].map(|()| Pair {
         sides: addresses.map(|address| Side::open(address, round.protocol)),
         queued: None,
         is_large: round.is_large,
+        judge: placement.map(|placement| Judge::new(placement, addresses[1])),
     });
     for (place, (connection, words)) in round.commands.iter().enumerate() {
         if let Err(replies) = pairs[*connection].compare(words, listeners.as_deref_mut()) {
@@ -45,14 +49,15 @@ pub(super) fn assert_differences_exist(addresses: [SocketAddr; 2]) {
 }
 
 /// A connection to each side.
-struct Pair {
+struct Pair<'a> {
     sides: Sides,
     /// The commands since `MULTI`.
     queued: Option<Vec<Vec<String>>>,
     is_large: bool,
+    judge: Option<Judge<'a>>,
 }
 
-impl Pair {
+impl Pair<'_> {
     fn compare(
         &mut self,
         words: &[String],
@@ -62,7 +67,18 @@ impl Pair {
         if self.queued.is_some() && may_ask {
             return Ok(());
         }
-        let [ours, redis] = self.sides.each_mut().map(|side| side.ask(words));
+        let ours = self.sides[0].ask(words);
+        if let Some(judge) = &mut self.judge
+            && judge.is_refused(words, self.queued.as_deref(), &ours)?
+        {
+            // The request must have had no effect, so Redis does not run it either.
+            if words[0].eq_ignore_ascii_case("exec") {
+                self.sides[1].ask(&["discard"]);
+                self.queued = None;
+            }
+            return Ok(());
+        }
+        let redis = self.sides[1].ask(words);
         let heard = listeners.as_mut().map(|listeners| listeners.heard());
         // With `~`, we may trim a stream that Redis leaves alone.
         let only_we_trim = words.iter().any(|it| it == "~") && redis.line == ":0" && ours != redis;

@@ -2,7 +2,8 @@
 //!
 //! A round runs the commands of one family for one seed, in RESP2 or RESP3, with small or large
 //! collections, at a server or through a load balancer. Each file in `families/` defines the
-//! commands of a family and the permitted differences.
+//! commands of a family and the permitted differences. `forwarding` and `shards` send the same rounds
+//! to deployments of shards.
 //!
 //! `STORE_DIFFERENTIAL_SECONDS=600` continues with further seeds for ten minutes.
 
@@ -12,10 +13,12 @@ mod comparison;
 mod descriptions;
 mod families;
 mod family;
+mod forwarding;
 mod generator;
 mod missing;
 mod newer;
 mod notifications;
+mod placement;
 mod reply;
 mod shards;
 mod sides;
@@ -41,11 +44,17 @@ fn further_time() -> Duration {
     Duration::from_secs(seconds.map_or(0, |seconds| seconds.parse().expect("a number of seconds")))
 }
 
-/// A cluster, a Valkey and a Redis 8, with their addresses.
-fn start_newer() -> Option<((TestCluster, Stock, Stock), [SocketAddr; 3])> {
+/// Starts a Valkey and a Redis 8.
+fn start_newer_references() -> Option<[Stock; 2]> {
     let valkey = Stock::start_like_redis(VALKEY, &[])?;
     // The store's default for this directive differs from that of Redis.
     let redis = Stock::start_like_redis(REDIS_8, &["--stream-idmp-maxsize", "10000"])?;
+    Some([valkey, redis])
+}
+
+/// A cluster, a Valkey and a Redis 8, with their addresses.
+fn start_newer() -> Option<((TestCluster, Stock, Stock), [SocketAddr; 3])> {
+    let [valkey, redis] = start_newer_references()?;
     let cluster = TestCluster::start(1);
     let addresses = [cluster.lb_client(), valkey.address, redis.address];
     Some(((cluster, valkey, redis), addresses))
@@ -74,9 +83,9 @@ fn the_manual_lists_the_missing_commands() {
 fn newer_commands_are_answered_as_by_valkey_or_redis_8() {
     let Some((_running, [ours, valkey, redis])) = start_newer() else { return };
     newer::assert_trimming_leaves_no_more([ours, valkey]);
-    newer::assert_alike(&newer::OF_VALKEY, [ours, valkey]);
+    newer::assert_alike(&newer::OF_VALKEY, [ours, valkey], None);
     for family in [newer::OF_REDIS, newer::NUMBERS_OF_REDIS, newer::QUEUES_OF_REDIS] {
-        newer::assert_alike(&family, [ours, redis]);
+        newer::assert_alike(&family, [ours, redis], None);
     }
 }
 
@@ -128,7 +137,7 @@ fn random_commands_are_answered_as_by_redis() {
             let is_direct = (place + u64::from(seed.count_ones())) % 2 == 0;
             let ours = if is_direct { leader } else { cluster.lb_client() };
             let round = Round::new(family, seed);
-            if let Err(difference) = comparison::play(&round, [ours, redis.address], None) {
+            if let Err(difference) = comparison::play(&round, [ours, redis.address], None, None) {
                 panic!("{}, seed {seed}, RESP{}:\n{difference}", family.name, round.protocol);
             }
         }
@@ -146,7 +155,8 @@ fn random_commands_cause_the_notifications_of_redis() {
     for seed in (1..).take_while(|seed| *seed <= 2 || begun.elapsed() < further_time()) {
         for family in families::ALL {
             let round = Round::new(family, seed);
-            if let Err(difference) = comparison::play(&round, addresses, Some(&mut listeners)) {
+            if let Err(difference) = comparison::play(&round, addresses, Some(&mut listeners), None)
+            {
                 panic!("{}, seed {seed}:\n{difference}", family.name);
             }
         }

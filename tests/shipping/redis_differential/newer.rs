@@ -6,6 +6,7 @@ use super::comparison;
 use super::family::{Compared, Family};
 use super::generator::{KINDS_OF_ROUNDS, Round};
 use super::notifications::Listeners;
+use super::placement::Placement;
 use super::reply::Reply;
 use super::sides::{Side, words};
 use super::template::{Filler, TIME_SLACK_S, Vocabulary};
@@ -224,8 +225,14 @@ fn are_claims_alike(ours: &Reply, redis: &Reply) -> bool {
 
 /// Compares replies and notifications. Unlike other rounds, these have no commands of other families,
 /// whose errors differ between the releases of Redis.
-pub(super) fn assert_alike(family: &Family, addresses: [SocketAddr; 2]) {
-    let mut listeners = Listeners::open(addresses);
+pub(super) fn assert_alike(
+    family: &Family,
+    addresses: [SocketAddr; 2],
+    placement: Option<&Placement>,
+) {
+    // The notifications of a split command come from several shards, in no fixed order.
+    let has_order = placement.is_none_or(|it| !it.is_spread);
+    let mut listeners = has_order.then(|| Listeners::open(addresses));
     let begun = std::time::Instant::now();
     for seed in
         (0..).take_while(|it| *it < KINDS_OF_ROUNDS || begun.elapsed() < super::further_time())
@@ -242,7 +249,8 @@ pub(super) fn assert_alike(family: &Family, addresses: [SocketAddr; 2]) {
         let commands = templates.iter().flat_map(|template| filler.commands(template, &VOCABULARY));
         let commands = commands.map(|words| (0, words)).collect();
         let round = Round { protocol: ["2", "3"][seed as usize % 2], is_large, commands };
-        if let Err(difference) = comparison::play(&round, addresses, Some(&mut listeners)) {
+        if let Err(difference) = comparison::play(&round, addresses, listeners.as_mut(), placement)
+        {
             panic!("{}, seed {seed}:\n{difference}", family.name);
         }
     }

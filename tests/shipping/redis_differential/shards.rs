@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 
 use support::background::Background;
 use support::places;
+use support::resp::Redis;
 use support::valkey_cluster::ValkeyCluster;
 
 use super::families;
@@ -75,6 +76,12 @@ fn commands_are_routed_as_by_valkey_cluster() {
                 differences.push(format!("{line} at node {node}: {ours}, but Valkey: {theirs}"));
             }
         }
+    }
+
+    // Unlike Valkey Cluster, every node serves the other databases in full, by forwarding.
+    for (node, count) in [":1", ":2", ":3"].into_iter().enumerate() {
+        let mut client = Redis::open(ours[node]).unwrap();
+        client.expect(&[("select 1", "+OK"), ("incr foo", count), ("exists foo a", ":1")]);
     }
 
     let mut counts = [0, 0];
