@@ -28,6 +28,7 @@ use cluster::forward::{
 use frontend::Wait;
 use model::limits::MAX_BATCH_BYTES;
 use model::operation::{OpenSession, Operation};
+use model::request::Request;
 use model::response::Refusal;
 use protocol::Replies;
 use raft::{Index, NodeId, Term};
@@ -105,8 +106,13 @@ impl Forwarding {
             // The batch was already split to fit into this server's reply.
             Some(_) if job.batch.has_deferred() => return self.retry(now, local, job),
             // A deposed leader has split a `get` and then withdrawn its reply. If the new leader
-            // split it again, the keys that were left for later here would be dropped.
-            None if job.batch.is_split() => return self.retry(now, local, job),
+            // split it again, the keys that were left for later here would be dropped. A `gat` is
+            // split by its connection, into parts that no leader splits again.
+            None if job.batch.is_split()
+                && !job.batch.requests.last().is_some_and(Request::is_write) =>
+            {
+                return self.retry(now, local, job);
+            }
             // Part of the batch is already answered, and no log entry holds the replies to its
             // latest reads. A retry could not reproduce them once the next write has run, so send
             // them now.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use cluster::forward::{ForwardReply, Rejection, WriteIds};
 use frontend::Batch;
+use model::request::DeferredCount;
 use raft::NodeId;
 
 use super::*;
@@ -21,6 +22,17 @@ fn a_batch_with_a_write_goes_to_the_leader_as_a_whole() {
     assert_eq!(cluster.take_sent(3, Kind::Requests), 1);
     assert_eq!(cluster.take_sent(3, Kind::Open), 1);
     assert_eq!(cluster.take_sent(3, Kind::ReadIndex), 0);
+}
+
+#[test]
+fn a_gat_that_its_connection_has_split_goes_to_the_leader() {
+    let mut cluster = Cluster::led(3);
+    cluster.play(3, &set("a", "1")).expect("STORED\r\n");
+    let split = |batch: &mut Box<Batch>| batch.defer(DeferredCount { requests: 1, keys: 1 });
+    let answer = cluster.hand_over(3, requests("gat 100 a b\r\n"), split);
+    cluster.run();
+    assert!(answer.text().unwrap().starts_with("VALUE a 0 1\r\n1\r\n"));
+    assert_eq!(answer.left(), 1);
 }
 
 #[test]
