@@ -10,11 +10,12 @@ The workload leaves out what libraries do by their own design, at Valkey too:
 """
 
 import time
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import NamedTuple
 
 from ..connection import Failed
-from .setups import StoreSetup, StoreWithOneBalancer
+from .setups import Setup, StoreSetup, StoreWithOneBalancer, StoreWithShards
 from .trial import PATIENCE_S, Fault, Trial, trial
 from .workload import Workload
 
@@ -30,6 +31,11 @@ class Case(NamedTuple):
     system: type[StoreSetup] = StoreSetup
 
 
+def owner_down(setup: Setup) -> AbstractContextManager[None]:
+    assert isinstance(setup, StoreWithShards)
+    return setup.owner_down()
+
+
 SERVERS = Fault("all servers down", lambda it: it.servers_down(), OUTAGE_S)
 FOLLOWERS = Fault("both followers down", lambda it: it.followers_down(), OUTAGE_S)
 CASES = {
@@ -40,6 +46,12 @@ CASES = {
     "killed": Case(Fault("load balancer killed", lambda it: it.killed(), 3), FRAGILE),
     "stopped": Case(Fault("load balancer stopped", lambda it: it.stopped(), 3), FRAGILE),
     "restarted": Case(Fault("load balancer restarted", lambda it: it.restarted(), 1)),
+    "forwarder-killed": Case(
+        Fault("forwarding load balancer killed", lambda it: it.killed(), 3),
+        FRAGILE,
+        StoreWithShards,
+    ),
+    "owner-down": Case(Fault("databases' shard down", owner_down, OUTAGE_S), (), StoreWithShards),
 }
 
 

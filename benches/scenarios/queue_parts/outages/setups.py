@@ -9,9 +9,11 @@ from pathlib import Path
 
 from .. import sentinels, systems
 from ..connection import Address, Connection, Failed
+from .libraries import LIBRARIES
 
 # By their ports for clients: the name, and the ports for servers and of the sentinel.
-BALANCERS = {5002: ("lb-1", 5001, 26379), 5012: ("lb-2", 5011, 26380)}
+# The ports 5011 and 5012 are left to a second shard.
+BALANCERS = {5002: ("lb-1", 5001, 26379), 5102: ("lb-2", 5101, 26380)}
 SERVERS = ["srv-1", "srv-2", "srv-3"]
 # Far below the default of 30 s. It differs from the length of each outage: a failover that begins
 # just as the primary returns leaves two primaries for a while.
@@ -90,6 +92,19 @@ class StoreWithOneBalancer(StoreSetup):
     """It keeps its connections through an outage, as its clients have nowhere else to go."""
 
     balancers = list(BALANCERS)[:1]
+
+
+class StoreWithShards(StoreSetup):
+    """The libraries' databases are on a second shard, to which the load balancers forward."""
+
+    def __init__(self, stack: contextlib.ExitStack) -> None:
+        super().__init__(stack)
+        self.cluster.command("up", "--shards", 2)
+        for database in {library.database for library in LIBRARIES.values()}:
+            self.cluster.command("shards", "move", "--database", database, "--to", 2)
+
+    def owner_down(self) -> contextlib.AbstractContextManager[None]:
+        return self.without([f"shard-2/{name}" for name in [*SERVERS, "lb-1"]])
 
 
 class ValkeySetup:
