@@ -25,10 +25,12 @@ def finish(command):
 
 def is_complete(status, hosts):
     """Returns whether the output of `store status --json` shows this many working hosts."""
-    terms = [it["term"] for it in status.get("servers", {}).values() if it["vote"] == "voter"]
-    balancers = [it["state"] for it in status.get("load_balancers", [])]
-    has_voters = len(terms) == hosts and len(set(terms)) == 1
-    return has_voters and status["leader"] and status["well"] and balancers == ["live"] * hosts
+    if not status.get("leader"):
+        return False
+    servers, balancers = status["servers"].values(), status["load_balancers"]
+    term = status["servers"][status["leader"]]["term"]
+    voters = [it for it in servers if it["vote"] == "voter" and it["term"] == term]
+    return [it["state"] for it in [*voters, *balancers]] == ["live"] * (2 * hosts)
 
 
 class Deployment(contextlib.ExitStack):
