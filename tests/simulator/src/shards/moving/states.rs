@@ -183,11 +183,15 @@ fn check_gained_slots(
     layout: &Layout,
 ) -> Result<(), Violation> {
     let gained = &layout.held_slots() - &before.layout.held_slots();
+    // A backup from before the upgrade does not lack the databases that the upgrade has given to its
+    // shard, because they were empty then. It does lack those that have moved since.
+    let never_moved = layout.slots.slots_where(|grant| grant.epoch == 0);
+    let lacking = &gained - &(&never_moved & &before.layout.slots.unowned());
     if before.layout.stage == Stage::Suspended
-        && !gained.is_empty()
+        && !lacking.is_empty()
         && before.layout.moves.export.is_none()
     {
-        let what = format!("shard {} serves the slots {gained}", layout.own);
+        let what = format!("shard {} serves the slots {lacking}", layout.own);
         return Err(Violation::new(
             "a restored shard reports the slots that its backup lacks",
             what,
