@@ -79,8 +79,9 @@ pub struct Batch {
     /// Whether the origin submits the batch again at once if it is given back. A connection does,
     /// but clears this flag then, so that it does not keep doing so in a busy loop.
     pub is_resubmitted: bool,
-    /// The refusals with which all requests were [failed](Batch::fail), if they were.
-    failure: Option<Failure>,
+    /// The refusals with which requests were last [failed](Batch::fail), and the number of reads and
+    /// writes that got them.
+    failure: Option<(Failure, usize)>,
     /// Whether the origin is waiting for the batch's [place in the log](Batch::report_place).
     pub(crate) wants_place: bool,
     /// The time limit for the reply.
@@ -189,7 +190,7 @@ pub struct FinishedBatch {
     pub rest: DeferredRequests,
     /// How long the batch spent in each kind of wait.
     pub waits: WaitTimes,
-    /// The refusals with which all requests were [failed](Batch::fail), if they were.
+    /// The refusals with which all reads and writes were [failed](Batch::fail), if they were.
     pub failure: Option<Failure>,
     /// Whether the service finished the batch normally. False if the batch was dropped.
     pub complete: bool,
@@ -500,16 +501,23 @@ impl Batch {
     fn return_to_origin(&mut self, complete: bool, waits: WaitTimes) {
         if let Some(origin) = self.origin.take() {
             let is_broken = self.closes_on_error && self.protocol.begins_with_refusal(&self.out);
+            let failure = self.failure.filter(|(_, count)| *count == count_data(&self.requests));
             origin.finish(FinishedBatch {
                 requests: std::mem::take(&mut self.requests),
                 out: std::mem::take(&mut self.out),
                 rest: std::mem::take(&mut self.rest),
                 waits,
-                failure: self.failure,
+                failure: failure.map(|(failure, _)| failure),
                 complete: complete && !is_broken,
             });
         }
     }
+}
+
+/// Returns the number of reads and writes among `requests`.
+#[cold]
+fn count_data(requests: &[Request]) -> usize {
+    requests.iter().filter(|it| matches!(it.kind(), RequestKind::Read | RequestKind::Write)).count()
 }
 
 /// Returns a pre-answered request that replies to a packed transaction with `error`.
@@ -602,7 +610,8 @@ impl Batch {
     /// server get their normal reply. For example, an error in response to `quit` would be one
     /// reply too many.
     pub fn fail(&mut self, positions: Range<usize>, failure: Failure) {
-        self.failure = (positions == (0..self.requests.len())).then_some(failure);
+        let before = self.failure.filter(|it| it.0 == failure).map_or(0, |(_, count)| count);
+        self.failure = Some((failure, before + count_data(&self.requests[positions.clone()])));
         for position in positions {
             let mut responder = self.responder(position);
             responder.send(match responder.request.kind() {
@@ -610,6 +619,15 @@ impl Batch {
                 RequestKind::Write => Response::Refused(failure.writes),
                 RequestKind::Read | RequestKind::Cluster => Response::Refused(failure.others),
             });
+        }
+    }
+
+    /// Replaces the requests that are `refused` with ones that are already answered with `why`.
+    pub fn refuse_where(&mut self, why: Refusal, refused: impl Fn(&Request) -> bool) {
+        for request in self.requests.iter_mut().filter(|request| refused(request)) {
+            let mut out = Replies::default();
+            self.protocol.encode(request, Response::Refused(why), &mut out);
+            *request = Request::Replied(out.into_text().freeze());
         }
     }
 

@@ -101,7 +101,7 @@ impl<S: Shards> Running<'_, S> {
             for ((shard, answer), (_, share)) in self.ask(parts).await.into_iter().zip(&owners) {
                 match answer {
                     Answer::Replied(reply) if !reply.is_error() => slots = &slots - share,
-                    _ if failure.1.is_transient() => failure = (shard, answer),
+                    _ if answer.is_worse_than(&failure.1) => failure = (shard, answer),
                     _ => {}
                 }
             }

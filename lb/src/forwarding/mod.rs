@@ -148,7 +148,7 @@ impl Forwarder {
         mut batch: Box<Batch>,
     ) -> Forwarded {
         if directory.is_spread() {
-            scripts::supply_sources(&self.scripts, directory, &mut batch.requests);
+            scripts::supply_sources(&self.scripts, directory, &mut batch);
         }
         let step = plan(directory, &batch.requests);
 

@@ -105,7 +105,7 @@ impl<S: Shards> Running<'_, S> {
         for (position, request) in self.batch.requests[..answers.len()].iter().enumerate() {
             previous = match route(&self.directory, request) {
                 _ if answers[position].is_some() => None,
-                Route::Slot(slot) | Route::HashSlot(slot) => {
+                Route::Slot(slot) | Route::HashSlot(slot) | Route::HashSlots(slot) => {
                     self.directory.owner_of(slot).map(|owner| (owner.id, owner.version))
                 }
                 Route::Anywhere | Route::Shard(_) => previous.or(Some((self.directory.own(), 0))),

@@ -61,6 +61,8 @@ pub(super) enum Route {
     Slot(u16),
     /// Like `Slot`, for a request whose order matters only within that hash slot.
     HashSlot(u16),
+    /// Like `Slot`, for a request that would be split if its hash slots had different owners.
+    HashSlots(u16),
     Several(Spanning),
 }
 
@@ -82,7 +84,7 @@ pub(super) fn plan(directory: &Directory, requests: &[Request]) -> Step {
             Route::Several(spanning) if position == 0 => return Step::Several(spanning),
             Route::Several(_) => break,
             Route::Shard(id) => Some((id, 0)),
-            Route::Slot(slot) | Route::HashSlot(slot) => {
+            Route::Slot(slot) | Route::HashSlot(slot) | Route::HashSlots(slot) => {
                 directory.owner_of(slot).map(|owner| (owner.id, owner.version))
             }
         };
@@ -118,12 +120,12 @@ pub(super) fn route(directory: &Directory, request: &Request) -> Route {
     };
     match request {
         Request::Transaction(transaction) => route_transaction(directory, transaction),
-        Request::Get { keys, .. } => route_keys(directory, keys.iter()),
+        Request::Get { keys, .. } => route_get(directory, keys.iter()),
         Request::MetaGet { key, .. } => route_key(directory, 0, key),
         Request::List(_) => database(Spanning::Listing),
         Request::Write { operation, .. } => match operation.target() {
             Target::Item(key) => route_key(directory, 0, key),
-            Target::Items(keys) => route_keys(directory, packed_keys(keys)),
+            Target::Items(keys) => route_get(directory, packed_keys(keys)),
             Target::Prefix(_) | Target::All(_) => database(Spanning::Database),
             Target::Session(_) => Route::Several(Spanning::Session),
         },
@@ -149,6 +151,17 @@ fn route_key(directory: &Directory, db: Db, key: &[u8]) -> Route {
     }
 }
 
+/// Routes a `get` or `gat` of memcached's text protocol. A shard may answer only the first of several
+/// keys, which a parallel step could not continue.
+#[inline]
+fn route_get<'k>(directory: &Directory, keys: impl Iterator<Item = &'k [u8]>) -> Route {
+    let mut count = 0;
+    match route_keys(directory, keys.inspect(|_| count += 1)) {
+        Route::HashSlot(slot) if count > 1 => Route::Slot(slot),
+        route => route,
+    }
+}
+
 /// Routes a request for `keys` in database 0 that may be split.
 #[inline]
 fn route_keys<'k>(directory: &Directory, keys: impl Iterator<Item = &'k [u8]>) -> Route {
@@ -163,7 +176,7 @@ fn route_keys<'k>(directory: &Directory, keys: impl Iterator<Item = &'k [u8]>) -
         if owner(slot) != owner(first) {
             return Route::Several(Spanning::Keys);
         }
-        route = Route::Slot(first);
+        route = Route::HashSlots(first);
     }
     route
 }

@@ -11,7 +11,7 @@ use model::shards::ShardId;
 use model::transaction::Reply;
 
 use super::Shards;
-use super::task::{Answer, Ending, Running, all};
+use super::task::{Answer, Ending, Running};
 
 /// The maximum number of remembered pops. Most pops that take nothing are never settled.
 const MAX_POPS: usize = 64 * 1024;
@@ -38,35 +38,41 @@ impl PopShards {
 }
 
 impl<S: Shards> Running<'_, S> {
-    /// Carries out the first request, which has settlements. They can safely be sent again, so any
-    /// refusal is that of the entire request.
+    /// Carries out the first request, which has settlements. Those for a shard that is down are
+    /// returned to the sender, so that they do not hold up the others.
     pub(super) async fn settle(&mut self) -> Ending {
         let request = self.batch.requests[0].transaction();
         let Some(settlements) = request.and_then(Settlements::from_transaction) else {
             return self.reply(model::commands::SYNTAX_ERROR);
         };
-        let shares =
-            self.directory.shards().iter().map(|shard| {
-                (shard.id, locked(&self.forwarder.pops).share_of(&settlements, shard.id))
-            });
-        let shares = shares.filter(|(_, share)| !share.is_empty());
-        let sent = shares.map(|(shard, share)| self.send(shard, 0, share.transaction().into()));
-        let mut count = 0;
-        for finished in all(sent.collect()).await {
-            match self.answer_of(finished) {
-                Answer::Replied(Reply::Integer(settled)) => count += settled,
-                Answer::Replied(error) => return self.reply(error),
-                Answer::Refused(why) => return self.refuse(why),
-                Answer::GivenBack => return Ending::GivenBack,
+        let (mut sent, mut undelivered) = (Vec::new(), Settlements::default());
+        for shard in self.directory.shards() {
+            let share = locked(&self.forwarder.pops).share_of(&settlements, shard.id);
+            if !shard.is_serving {
+                undelivered.extend(share);
+            } else if !share.is_empty() {
+                sent.push((self.send(shard.id, 0, share.transaction().into()), share));
             }
         }
+        for (finished, share) in sent {
+            if !matches!(self.answer_of(finished.await), Answer::Replied(_)) {
+                undelivered.extend(share);
+            }
+        }
+
+        // A tag that is not remembered may have failed on several shards.
+        for tags in [&mut undelivered.acked, &mut undelivered.requeued] {
+            tags.sort_unstable();
+            tags.dedup();
+        }
         let mut pops = locked(&self.forwarder.pops);
-        settlements
-            .acked
-            .iter()
-            .chain(&settlements.requeued)
-            .for_each(|tag| _ = pops.0.remove(tag));
+        for (tags, left) in
+            [(settlements.acked, &undelivered.acked), (settlements.requeued, &undelivered.requeued)]
+        {
+            let delivered = tags.iter().filter(|tag| left.binary_search(tag).is_err());
+            delivered.for_each(|tag| _ = pops.0.remove(tag));
+        }
         drop(pops);
-        self.reply(Reply::Integer(count))
+        self.reply(if undelivered.is_empty() { Reply::OK } else { undelivered.undelivered() })
     }
 }

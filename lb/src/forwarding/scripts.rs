@@ -9,8 +9,10 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 
 use base::os::sync::locked;
+use frontend::Batch;
 use model::commands::script_sha;
-use model::request::Request;
+use model::limits::MAX_BATCH_BYTES;
+use model::request::{DeferredCount, Request};
 use model::transaction::{Args, ClientKind};
 
 use super::Directory;
@@ -66,21 +68,23 @@ impl Scripts {
     }
 }
 
-/// Replaces each `EVALSHA` in database 0 among `requests` whose script is known with an `EVAL`.
+/// Replaces each `EVALSHA` in database 0 whose script is known with an `EVAL`. If that makes the
+/// batch too large, its remaining requests are deferred.
 #[inline]
-pub(super) fn supply_sources(
-    scripts: &Mutex<Scripts>,
-    directory: &Directory,
-    requests: &mut [Request],
-) {
-    for request in requests {
-        if let Request::Transaction(transaction) = request
+pub(super) fn supply_sources(scripts: &Mutex<Scripts>, directory: &Directory, batch: &mut Batch) {
+    for position in 0..batch.requests.len() {
+        if let Request::Transaction(transaction) = &mut batch.requests[position]
             && transaction.needs().interpreter
             && transaction.parts().db == 0
             && transaction.client_kind(directory.serves_cluster_clients()) == ClientKind::Plain
             && let Some(replaced) = transaction.with_replaced(|args| locked(scripts).handle(args))
         {
+            batch.bytes += replaced.body().len().saturating_sub(transaction.body().len());
             *transaction = replaced;
+            if batch.bytes > MAX_BATCH_BYTES {
+                let requests = batch.requests.len() - position - 1;
+                return batch.defer(DeferredCount { requests, keys: 0 });
+            }
         }
     }
 }

@@ -70,10 +70,9 @@ impl<S: Shards> Running<'_, S> {
                         positions.iter().zip(found).for_each(|(at, value)| values[*at] = value);
                     }
                     Answer::Replied(reply) if !reply.is_error() => {}
-                    // Keep the failure that another attempt cannot mend.
                     answer => {
                         pending.extend(positions);
-                        if failure.as_ref().is_none_or(|(_, it): &(_, Answer)| it.is_transient()) {
+                        if failure.as_ref().is_none_or(|(_, it)| answer.is_worse_than(it)) {
                             failure = Some((shard, answer));
                         }
                     }
@@ -168,6 +167,17 @@ impl<S: Shards> Running<'_, S> {
 }
 
 impl Answer {
+    /// Returns whether this failure should be reported rather than `other`. An unknown outcome comes
+    /// first, and then a failure that another attempt cannot mend.
+    pub(super) fn is_worse_than(&self, other: &Answer) -> bool {
+        let rank = |answer: &Answer| match answer {
+            Answer::Refused(Refusal::OutcomeUnknown | Refusal::SessionOver) => 3,
+            Answer::GivenBack => 0,
+            _ => 2 - u8::from(answer.is_transient()),
+        };
+        rank(self) > rank(other)
+    }
+
     /// Returns whether the part was not executed, and may succeed if it is sent again.
     pub(super) fn is_transient(&self) -> bool {
         match self {

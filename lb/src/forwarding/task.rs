@@ -14,7 +14,7 @@ use model::response::{Refusal, Response};
 use model::shards::{ShardId, shard_of_index};
 use model::transaction::{Reply, Tracked};
 
-use super::plan::{Spanning, Step, plan};
+use super::plan::{Route, Spanning, Step, plan, route};
 use super::{Directory, Forwarder, Shards};
 
 /// The delay before a step is planned again starts at the first value, and doubles up to the second.
@@ -95,6 +95,11 @@ impl Task {
 impl<S: Shards> Running<'_, S> {
     async fn attempt(&mut self) -> Ending {
         self.footprints.clear();
+        match self.batch.requests.iter().position(|request| self.may_have_run_in_parts(request)) {
+            Some(0) => return self.refuse(Refusal::SessionOver),
+            Some(position) => self.keep_first(position),
+            None => {}
+        }
         let step = plan(&self.directory, &self.batch.requests);
         let (end, owner) = match step {
             Step::Wait => return Ending::GivenBack,
@@ -119,11 +124,23 @@ impl<S: Shards> Running<'_, S> {
         }
     }
 
+    /// Returns whether `request` is a write that its client is retrying, and that an earlier attempt
+    /// may have divided among shards. Such parts do not have the client's ids, so no shard can tell
+    /// whether the write has taken effect.
+    fn may_have_run_in_parts(&self, request: &Request) -> bool {
+        use Spanning::{AllShards, Database, Everything, Keys};
+        self.batch.ids.is_retry
+            && request.is_write()
+            && match route(&self.directory, request) {
+                Route::Several(Keys | Database | Everything | AllShards) => true,
+                Route::HashSlots(_) => {
+                    !self.forwarder.former_owners(self.shards.now(), &self.directory).is_empty()
+                }
+                _ => false,
+            }
+    }
+
     async fn span(&mut self, spanning: Spanning) -> Ending {
-        // The parts get new ids, so they could repeat those of an earlier attempt.
-        if self.batch.ids.is_retry && spanning == Spanning::Keys {
-            return self.refuse(Refusal::SessionOver);
-        }
         match spanning {
             Spanning::Keys if self.batch.requests[0].transaction().is_some() => self.split().await,
             Spanning::Keys => self.split_get().await,
@@ -175,6 +192,10 @@ impl<S: Shards> Running<'_, S> {
             _ => {}
         }
         let finished = self.send_with_ids(shard, version, requests, self.batch.ids).await;
+        // The poll may have got a receipt, with its place in the queue and the IDs that `$` meant.
+        if let ([poll @ Request::Poll(_)], 1) = (&finished.rest.requests[..], end) {
+            self.batch.requests[0] = poll.clone();
+        }
         self.relay(finished, end)
     }
 

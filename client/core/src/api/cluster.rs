@@ -430,7 +430,7 @@ mod tests {
 
     use super::*;
 
-    const OTHER_SHARD: &str = "SERVER_ERROR this shard does not serve the key, connect to a load \
+    const OTHER_SHARD: &str = "SERVER_ERROR the data are on another shard, connect to a load \
                                balancer, not executed\r\n";
 
     fn quick() -> Options {

@@ -107,6 +107,7 @@ fn silent_load_balancer_is_reported_unless_it_produced_the_status() {
             is_master: false,
             is_standby: false,
             may_have_moved: false,
+            forwards: false,
             unreached_shards: Vec::new(),
             certificate_gap: None,
             announcement: Default::default(),

@@ -32,6 +32,9 @@ use crate::batch::{FinishedBatch, Service};
 /// own, and the worker's next pop would have to wait for that sync.
 const COALESCE_WINDOW: Duration = Duration::from_millis(2);
 
+/// How long settlements wait for another attempt if their shard is down.
+const POSTPONE_FOR: Duration = Duration::from_millis(100);
+
 /// The maximum number of acked tags, and of requeued tags, in one request.
 const MAX_TAGS: usize = 1024;
 
@@ -49,6 +52,8 @@ struct Queue {
     waiting: Settlements,
     /// The settlements of the request in flight.
     sent: Settlements,
+    /// The settlements whose shards were down, and when they are to be sent again.
+    postponed: Option<(Settlements, Duration)>,
     /// `None` while there is nothing to send.
     poller: Option<Poller>,
     /// The earliest time at which settlements may be sent along with a pop.
@@ -106,6 +111,7 @@ impl Acks {
             last_tag,
             waiting,
             sent,
+            postponed: None,
             poller: None,
             joins_pops_from: Duration::ZERO,
             has_pop: false,
@@ -121,7 +127,13 @@ impl Acks {
     /// Returns the next request for the service, if one is due. Call this after each reply and at
     /// the [timeout](Acks::timeout).
     pub fn poll(&self, now: Duration) -> Option<Call> {
-        let Queue { waiting, sent, poller, joins_pops_from, has_pop, .. } = &mut *locked(&self.0);
+        let Queue { waiting, sent, postponed, poller, joins_pops_from, has_pop, .. } =
+            &mut *locked(&self.0);
+        if let Some((mut older, _)) = postponed.take_if(|(_, due)| *due <= now) {
+            // The last tags are sent first.
+            older.extend(std::mem::take(waiting));
+            *waiting = older;
+        }
         if waiting.is_empty() {
             return None;
         }
@@ -138,17 +150,28 @@ impl Acks {
 
     /// Handles the reply to the request that `poll` returned last.
     pub fn handle_reply(&self, now: Duration, finished: FinishedBatch) {
-        let Queue { waiting, sent, poller, .. } = &mut *locked(&self.0);
+        let Queue { waiting, sent, postponed, poller, .. } = &mut *locked(&self.0);
         let sent = std::mem::take(sent);
         match poller.as_mut().map(|poller| poller.handle_reply(now, finished)) {
             Some(Outcome::Refused(_)) => waiting.extend(sent),
-            Some(Outcome::Answered(_) | Outcome::Replied(_)) | None => *poller = None,
+            Some(Outcome::Replied(reply)) => {
+                *poller = None;
+                if let Some(left) = Settlements::from_reply(&reply) {
+                    postponed
+                        .get_or_insert((Settlements::default(), now + POSTPONE_FOR))
+                        .0
+                        .extend(left);
+                }
+            }
+            Some(Outcome::Answered(_)) | None => *poller = None,
         }
     }
 
     /// Returns the latest time at which `poll` must be called again.
     pub fn timeout(&self) -> Option<Duration> {
-        locked(&self.0).poller.as_ref()?.due_at()
+        let queue = locked(&self.0);
+        let postponed = queue.postponed.as_ref().map(|(_, due)| *due);
+        queue.poller.as_ref().map_or(postponed, Poller::due_at)
     }
 
     /// Returns the settlements that the cluster may not have received yet.
@@ -156,6 +179,7 @@ impl Acks {
         let queue = locked(&self.0);
         let mut all = queue.sent.clone();
         all.extend(queue.waiting.clone());
+        all.extend(queue.postponed.clone().unwrap_or_default().0);
         all
     }
 
@@ -246,6 +270,24 @@ mod tests {
 
     use super::*;
     use crate::tests::calls::finish;
+
+    #[test]
+    fn settlements_for_a_shard_that_is_down_do_not_hold_up_others() {
+        let acks = Acks::new(0);
+        let send = |now| {
+            assert!(acks.poll(now).is_none());
+            acks.poll(now + COALESCE_WINDOW).expect("it is due")
+        };
+        (0..MAX_TAGS).for_each(|_| acks.begin(acks.next_tag()).ack());
+        let (call, all) = (send(Duration::ZERO), acks.unsent());
+        acks.handle_reply(COALESCE_WINDOW, finish(call, Ok(all.undelivered())));
+        assert_eq!((acks.unsent(), acks.timeout()), (all, Some(COALESCE_WINDOW + POSTPONE_FOR)));
+
+        acks.inherit(Settlements { acked: vec![u64::MAX], requeued: Vec::new() });
+        let call = send(2 * POSTPONE_FOR);
+        acks.handle_reply(3 * POSTPONE_FOR, finish(call, Ok(Reply::OK)));
+        assert_eq!(acks.unsent().acked, [1]);
+    }
 
     #[test]
     fn settlements_piggyback_on_pops_at_most_once_per_interval() {

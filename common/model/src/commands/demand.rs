@@ -9,8 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use collections::types::{List, SortedSet, Stream, StreamId};
 
-use super::draft::{Draft, check_keys};
-use crate::settings::ClusterSettings;
+use super::draft::Draft;
 
 /// Connection handlers do not know the Unix time, so they validate timeouts against this time in
 /// the year 2109. The server later rejects timeouts that actually overflow.
@@ -68,11 +67,6 @@ impl Demand {
         let timeout =
             if timeout_ms == 0 { Duration::MAX } else { Duration::from_millis(timeout_ms) };
         Demand { wants: Vec::new(), count, timeout, consumer: None }
-    }
-
-    /// Returns whether the command would fail because this shard does not serve its keys.
-    pub fn is_misrouted(&self, settings: &ClusterSettings, db: crate::item::Db) -> bool {
-        check_keys(settings, db, self.wants.iter().map(|(key, _)| &key[..])).is_err()
     }
 
     /// Returns whether the command must run even if no elements are available, because it would

@@ -67,12 +67,11 @@ pub use families::scripts::script_sha;
 pub use families::shards::{
     GET_LAYOUT, LAYOUT_CHANGED, NEXT_MESSAGE, RECEIVE_MESSAGE, SET_LAYOUT, SPAN_SLOTS, answer_in,
 };
-pub use families::slot_keys::POSITION_BITS;
 pub(crate) use families::unacked::keep as keep_unacked;
 pub use families::unacked::{IN_DOUBT_AFTER, Origin, UNACKED, UnackedPop};
 pub use families::users::{CHANGE_SETTINGS, LOAD_USERS};
 pub(crate) use families::withdrawn::is_withdrawn;
-pub use placement::{Place, slot_of_cursor};
+pub use placement::{POSITION_BITS, Place, SPREAD_CURSOR, slot_of_cursor};
 pub use spec::{Access, KeySpec, Spec, Verb};
 pub use table::max_argument_bytes;
 

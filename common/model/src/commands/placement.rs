@@ -50,9 +50,19 @@ impl Place<'_> {
 /// The bits above them are a hash slot.
 pub(super) const CURSOR_SLOT_SHIFT: u32 = 39;
 
-/// Returns the hash slot whose shard continues the scan of a spread database at `cursor`.
+/// The number of low bits of a `SCAN` cursor that hold its position in a shard's keys.
+pub const POSITION_BITS: u32 = 15;
+
+/// The bit that is set in the cursors of a spread database, and in no others.
+pub const SPREAD_CURSOR: u64 = 1 << POSITION_BITS;
+
+/// Returns the hash slot whose shard continues the scan of a spread database at `cursor`. A scan
+/// that began while the database was whole starts again.
 pub fn slot_of_cursor(cursor: u64) -> u16 {
-    (cursor >> CURSOR_SLOT_SHIFT) as u16 % crate::shards::SLOTS
+    match cursor & SPREAD_CURSOR {
+        0 => 0,
+        _ => (cursor >> CURSOR_SLOT_SHIFT) as u16 % crate::shards::SLOTS,
+    }
 }
 
 impl Spec {

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::channels::transaction;
-use crate::transaction::Transaction;
+use crate::transaction::{Reply, Transaction};
 
 /// A node's report on which replies to blocking pops were delivered. Each attempt of a pop is
 /// identified by its *delivery tag*. The report can safely be sent more than once.
@@ -35,17 +35,40 @@ impl Settlements {
 
     /// Decodes the settlements that `transaction` applies. Returns `None` for any other transaction.
     pub fn from_transaction(transaction: &Transaction) -> Option<Settlements> {
-        let mut args = transaction.single_command("unacked.settle")?.skip(1);
-        let mut next = || match args.next()?.as_chunks() {
-            (tags, []) => Some(tags.iter().copied().map(u64::from_be_bytes).collect()),
-            _ => None,
-        };
-        Some(Settlements { acked: next()?, requeued: next()? })
+        Settlements::unpack(transaction.single_command("unacked.settle")?.skip(1))
     }
 
     /// Builds the transaction that applies these settlements.
     pub fn transaction(&self) -> Transaction {
-        let pack = |tags: &[u64]| Vec::from_iter(tags.iter().flat_map(|tag| tag.to_be_bytes()));
-        transaction(&[&b"unacked.settle"[..], &pack(&self.acked), &pack(&self.requeued)])
+        let [acked, requeued] = self.pack();
+        transaction(&[&b"unacked.settle"[..], &acked, &requeued])
+    }
+
+    /// Builds the reply with which a load balancer returns the settlements that it could not
+    /// deliver, because their shards are down.
+    pub fn undelivered(&self) -> Reply {
+        Reply::Array(self.pack().map(Reply::bulk).into())
+    }
+
+    /// Decodes a reply of [`Settlements::undelivered`]. Returns `None` for any other reply.
+    pub fn from_reply(reply: &Reply) -> Option<Settlements> {
+        let Reply::Array(parts) = reply else { return None };
+        Settlements::unpack(parts.iter().map_while(|part| match part {
+            Reply::Bulk(tags) => Some(&tags[..]),
+            _ => None,
+        }))
+    }
+
+    fn pack(&self) -> [Vec<u8>; 2] {
+        [&self.acked, &self.requeued]
+            .map(|it| it.iter().flat_map(|tag| tag.to_be_bytes()).collect())
+    }
+
+    fn unpack<'a>(mut parts: impl Iterator<Item = &'a [u8]>) -> Option<Settlements> {
+        let mut next = || match parts.next()?.as_chunks() {
+            (tags, []) => Some(tags.iter().copied().map(u64::from_be_bytes).collect()),
+            _ => None,
+        };
+        Some(Settlements { acked: next()?, requeued: next()? })
     }
 }

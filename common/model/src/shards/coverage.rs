@@ -152,7 +152,17 @@ mod tests {
             slots.grant(&Slots::from_iter([SlotRange::single(*slot)]), *to, epoch);
         }
         let (members, moves) = ((1..=3).map(member).collect(), Moves::default());
-        Layout { deployment: 1, revision: 1, stage: Stage::Active, own, members, slots, moves }
+        Layout {
+            deployment: 1,
+            revision: 1,
+            stage: Stage::Active,
+            own,
+            members,
+            slots,
+            moves,
+            is_whole: false,
+            is_grown: false,
+        }
     }
 
     fn gap(slots: &str, behind: &[ShardId], ahead: &[ShardId]) -> Result<(), Gap> {
@@ -182,6 +192,20 @@ mod tests {
             let layouts = Vec::from_iter((1..).zip(moves).map(|(id, moves)| layout(id, moves)));
             assert_eq!(check(&layouts), expected, "{moves:?}");
         }
+    }
+
+    #[test]
+    fn a_backup_from_before_the_upgrade_covers_only_databases_that_have_not_moved() {
+        let mut layouts = [1, 2, 3].map(|id| layout(id, &[]));
+        layouts[1].slots = SlotMap::even(3).with_databases_on(1);
+        assert_eq!(check(&layouts), Ok(()));
+        assert_eq!(restore(&layouts)[0].held_slots().to_string(), "0-5460,db1-255");
+
+        layouts[1].slots.grant(&Slots::of_database(3), 3, 1);
+        assert_eq!(
+            check(&layouts).unwrap_err().to_string(),
+            "the backups lack database 3 of shard 3"
+        );
     }
 
     #[test]

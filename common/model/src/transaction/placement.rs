@@ -164,6 +164,12 @@ impl Transaction {
         if layout.stage != Stage::Active {
             self.check_stage(layout.stage, client, draft)?;
         }
+        // Only a lone `INFO` gets the other shards' databases added. `client dump` finds the
+        // databases with this command, and must not miss any.
+        let lists_databases = |args: Args<'_>| args.eq([&b"info"[..], b"keyspace"]);
+        if self.form == ReplyEncoding::Packed && self.parts().commands().any(lists_databases) {
+            draft.claim(Place::Everything, SlotPolicy::Declared)?;
+        }
         self.try_places(|spec, place| draft.claim(place, SlotPolicy::of(spec, client, is_lone)))?;
         draft.require_owned_slot()
     }

@@ -45,7 +45,7 @@ lines! {
     ReplyTooLarge "out of memory writing get response"
     NotUpgraded "transactions need this release on all servers: finish the upgrade"
     Sharded "this cluster is a shard, without memcached commands, locks or watches: use a Redis Cluster client"
-    OtherShard "this shard does not serve the key, connect to a load balancer, not executed"
+    OtherShard "the data are on another shard, connect to a load balancer, not executed"
     NotServing "this shard is not serving, see `store status`, not executed"
     Moving "slots are moving between shards, not executed"
 }

@@ -21,6 +21,7 @@ fn list(changes: u64, port: u16, state: LbState) -> Option<LbList> {
         is_master: true,
         is_standby: false,
         may_have_moved: false,
+        forwards: false,
         unreached_shards: Vec::new(),
         certificate_gap: None,
         announcement: Default::default(),

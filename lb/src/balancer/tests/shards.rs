@@ -24,7 +24,17 @@ fn layout(own: ShardId) -> Layout {
     };
     let (members, slots, moves) =
         (Vec::from([1, 2, 3].map(member)), SlotMap::even(3), Moves::default());
-    Layout { deployment: 7, revision: 0, stage: Stage::Active, own, members, slots, moves }
+    Layout {
+        deployment: 7,
+        revision: 0,
+        stage: Stage::Active,
+        own,
+        members,
+        slots,
+        moves,
+        is_whole: false,
+        is_grown: false,
+    }
 }
 
 /// A load balancer and the only server of its cluster.

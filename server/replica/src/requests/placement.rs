@@ -15,11 +15,15 @@
 //! always a committed one.
 
 use cluster::forward::PROBE;
+use frontend::Batch;
+use model::commands::Place;
 use model::item::{Db, Stamp};
 use model::operation::{Operation, Target, packed_keys};
 use model::request::Request;
 use model::response::Refusal;
+use model::settings::ClusterSettings;
 use model::shards::{Layout, Slots, Stage, first_slot_of, slot_of};
+use model::transaction::ClientKind;
 use state::keystore::Keystore;
 use state::keystore::sessions::WriteStatus;
 
@@ -39,6 +43,31 @@ pub(super) fn is_misplaced(keystore: &Keystore, job: &Job) -> bool {
 #[inline]
 pub(super) fn is_outdated(keystore: &Keystore, job: &Job) -> bool {
     job.batch.layout_version != 0 && job.batch.layout_version < current_version(keystore)
+}
+
+/// Refuses the requests of a server's own client that are for all keys of several shards. Only a
+/// load balancer can carry them out, and here they would silently cover just one shard.
+#[inline]
+pub(super) fn refuse_partial_covers(settings: &ClusterSettings, batch: &mut Batch) {
+    let Some(layout) = settings.shard_layout().filter(|it| it.forwards()) else { return };
+    let has_cluster_clients = settings.serves_cluster_clients();
+    let lacks = |slots: Slots| !(&slots - &layout.slots.slots_of(layout.own)).is_empty();
+    let lacks_database_0 = || lacks(Slots::of_database(0));
+    batch.refuse_where(Refusal::OtherShard, |request| match request {
+        Request::Transaction(transaction) => {
+            transaction.client_kind(has_cluster_clients) == ClientKind::Plain
+                && match transaction.home(has_cluster_clients) {
+                    Some(Place::Contents(0) | Place::Cursor(0, _)) => lacks_database_0(),
+                    Some(Place::Everything) => lacks(Slots::all()),
+                    _ => false,
+                }
+        }
+        Request::Write { operation, .. } => {
+            matches!(operation.target(), Target::Prefix(_) | Target::All(_)) && lacks_database_0()
+        }
+        Request::List(_) => lacks_database_0(),
+        _ => false,
+    });
 }
 
 /// Leaves the batch's unanswered requests to its sender. None of them may have been executed.

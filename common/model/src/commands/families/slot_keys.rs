@@ -14,7 +14,7 @@ use crate::commands::draft::{
     CommandResult, Draft, REPLY_TOO_LARGE, Reply, ReplyBuilder, ReplyPart,
 };
 use crate::commands::errors::CLUSTER_DISABLED;
-use crate::commands::placement::{CURSOR_SLOT_SHIFT, slot_of_cursor};
+use crate::commands::placement::{CURSOR_SLOT_SHIFT, POSITION_BITS, SPREAD_CURSOR, slot_of_cursor};
 use crate::commands::spec::{ANY_KEY, AT_LEADER, ONE_KEY, ROUTED_BY_CURSOR, Spec, since};
 use crate::limits::MAX_READ_REPLY_BYTES;
 use crate::shards::{Layout, SLOTS, SlotRange, slot_of, slot_of_prefix};
@@ -134,9 +134,6 @@ fn clusterscan(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     reply(next, keys)
 }
 
-/// The number of low bits of a spread database's cursor that hold the position within a pass.
-pub const POSITION_BITS: u32 = 15;
-
 /// Scans one page of a spread database, in passes like those of [`clusterscan`]. Returns the next
 /// cursor and the keys.
 ///
@@ -153,13 +150,14 @@ pub(super) fn scan_spread(
     options.slots = Some(range);
 
     let origin = draft.first_cursor();
-    let checksum = xxh3_64_with_seed(fingerprint_of(layout, range).as_bytes(), origin) | 1;
-    let pass = (u64::from(first) << CURSOR_SLOT_SHIFT)
-        | ((checksum << POSITION_BITS) % (1 << CURSOR_SLOT_SHIFT));
+    let checksum = xxh3_64_with_seed(fingerprint_of(layout, range).as_bytes(), origin);
+    let start_at = |slot: u16| (u64::from(slot) << CURSOR_SLOT_SHIFT) | SPREAD_CURSOR;
+    let pass = start_at(first) | ((checksum << POSITION_BITS) % (1 << CURSOR_SLOT_SHIFT));
     let position = Some(cursor ^ pass).filter(|it| it >> POSITION_BITS == 0).unwrap_or(0);
     let (next, keys) = scan_page(draft, origin + position, &options)?;
     let next = match next {
-        0 => u64::from((range.last + 1) % SLOTS) << CURSOR_SLOT_SHIFT,
+        0 if range.last + 1 == SLOTS => 0,
+        0 => start_at(range.last + 1),
         _ => pass | (next - origin),
     };
     Ok((next, keys))

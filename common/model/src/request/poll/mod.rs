@@ -27,9 +27,11 @@ use bytes::Bytes;
 use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
 
 use super::waiter::{BlockingCommand, replace_ids};
+use crate::commands::draft::check_keys;
 use crate::commands::{Demand, Spec};
 use crate::item::{Event, EventId, Events};
 use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_BYTES, MAX_WATCHED_PREFIXES};
+use crate::settings::ClusterSettings;
 use crate::transaction::Reply;
 
 /// How long the leader holds a client port's poll if there is nothing new.
@@ -244,6 +246,14 @@ impl KeysPoll {
                 ..*self
             }
         })
+    }
+
+    /// Returns whether the command would fail because the cluster with `settings` does not serve its
+    /// keys together. These include the destination of a move, for which it does not wait.
+    pub fn is_misrouted(&self, settings: &ClusterSettings) -> bool {
+        let args = self.args.iter().map(|word| &word[..]);
+        let keys = Spec::of(args.clone()).map(|spec| spec.keys_of(args));
+        check_keys(settings, self.db.into(), keys.into_iter().flatten()).is_err()
     }
 
     /// Returns what the command waits for, or `None` if the waiter is leaving.

@@ -1,3 +1,4 @@
+mod databases;
 mod removals;
 
 use super::setup::{Candidate, Request, Step, next_step};
@@ -42,7 +43,7 @@ fn form(candidates: &mut [Candidate]) -> Result<usize, String> {
 fn slots(candidates: &[Candidate]) -> Vec<String> {
     let layouts = candidates.iter().map(|it| it.layout.as_ref().unwrap());
     assert!(layouts.clone().all(|layout| layout.stage == Stage::Active));
-    layouts.map(|layout| layout.held_slots().to_string()).collect()
+    layouts.map(|layout| layout.held_slots().hash_slots().to_string()).collect()
 }
 
 const THIRDS: [&str; 3] = ["0-5460", "5461-10922", "10923-16383"];
@@ -272,7 +273,7 @@ fn merging_grants_agrees_with_merging_each_slot() {
         }
         assert_eq!(map.merge(Grant { range, shard, epoch }), owners != before);
         let runs = owners.chunk_by(|one, other| one == other).map(|run| (run[0], run.len()));
-        let grants = map.grants().iter().map(|it| ((it.epoch, it.shard), count_slots(&[it.range])));
+        let grants = map.owned_grants().map(|it| ((it.epoch, it.shard), count_slots(&[it.range])));
         assert!(map.is_complete() && grants.eq(runs), "{map:?}");
     }
 }

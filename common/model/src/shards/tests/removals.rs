@@ -48,7 +48,7 @@ fn remove_third(layouts: &Layouts) -> Result<Step, String> {
 /// Stores a plan for the third shard at `source`, without the checks of the command.
 fn plan_move(layouts: &mut Layouts, source: ShardId) -> bool {
     let mut next = layouts[&source].next(Stage::Active);
-    next.moves.plan = vec![Transfer { to: 3, slots: next.held_slots().split_off(1) }];
+    next.moves.plan = vec![Transfer { to: 3, slots: next.held_slots().hash_slots().split_off(1) }];
     store(layouts, &next)
 }
 
@@ -143,7 +143,8 @@ fn the_slots_of_a_lost_shard_return_to_their_source_or_become_empty() {
     let leftovers = std::mem::take(&mut layouts.get_mut(&2).unwrap().moves.leftovers);
     assert_eq!(leftovers, set("9000-9999"));
     assert_eq!(advance(&mut layouts, 20, give_up), Ok(Step::Done));
-    assert_eq!([1, 2].map(|id| layouts[&id].held_slots()), ["0-8191", "8192-16383"].map(set));
+    let held = [1, 2].map(|id| layouts[&id].held_slots().to_string());
+    assert_eq!(held, ["0-8191,db1-255", "8192-16383"]);
 }
 
 #[test]

@@ -105,7 +105,17 @@ mod tests {
         };
         let (members, slots, moves) =
             ([1, 2].map(member).into(), SlotMap::even(2), Moves::default());
-        Layout { deployment: 1, revision: 1, stage: Stage::Active, own: 1, members, slots, moves }
+        Layout {
+            deployment: 1,
+            revision: 1,
+            stage: Stage::Active,
+            own: 1,
+            members,
+            slots,
+            moves,
+            is_whole: false,
+            is_grown: false,
+        }
     }
 
     /// Gives `slot` to the second shard.

@@ -336,6 +336,7 @@ mod tests {
             is_master: false,
             is_standby: false,
             may_have_moved: false,
+            forwards: false,
             unreached_shards: Vec::new(),
             certificate_gap: None,
             announcement: Default::default(),

@@ -19,7 +19,7 @@ use super::Driver;
 use crate::requests::job::{ForwardId, Job, Jobs, Step, prefetch};
 use crate::requests::local::Now;
 use crate::requests::moves::awaits_slots;
-use crate::requests::placement::{give_back, is_misplaced, is_outdated};
+use crate::requests::placement::{give_back, is_misplaced, is_outdated, refuse_partial_covers};
 use crate::requests::polls::waiters::waiter_stage;
 use crate::requests::reads::answer::claim_stale;
 use crate::requests::reads::expiry::check_expiry;
@@ -33,7 +33,8 @@ impl Driver {
     ///
     /// An empty batch is a barrier. It finishes once this server has applied everything that was
     /// acknowledged before it, and is dropped if that cannot be confirmed.
-    pub fn handle_client(&mut self, now: Now, batch: Box<Batch>) {
+    pub fn handle_client(&mut self, now: Now, mut batch: Box<Batch>) {
+        refuse_partial_covers(self.local.keystore.settings(), &mut batch);
         let deadline = self.deadline(now, &batch);
         let ids = batch.ids;
         self.note_arrival(now, &batch);

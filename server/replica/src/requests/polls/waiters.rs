@@ -133,7 +133,7 @@ impl Waiters {
         let db = Db::from(db);
         // If this shard does not serve the keys, report them as ready. The command then runs, and
         // replies with the redirection or the error itself.
-        if demand.is_misrouted(local.keystore.settings(), db) {
+        if poll.is_misrouted(local.keystore.settings()) {
             (reply.is_ready, reply.was_empty) = (true, false);
         }
         reply.knows_pop = tag != 0;

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use collections::Totals;
 use collections::types::Chunks;
 use model::commands::draft::LastSeenTimes;
+use model::commands::{POSITION_BITS, SPREAD_CURSOR};
 use model::item::{DATABASES, Db, FIRST_HIGH_DB, ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::limits::{ITEM_OVERHEAD_BYTES, item_bytes};
 use model::settings::{ClusterSettings, KeyspaceEvents};
@@ -32,7 +33,7 @@ use crate::keystore::sessions::ReferringReply;
 const CURSOR_BITS: u32 = 53;
 
 // The cursor of a spread database has room for the number of a subtable.
-const _: () = assert!(SUBTABLES <= 1 << model::commands::POSITION_BITS);
+const _: () = assert!(SUBTABLES <= 1 << POSITION_BITS);
 
 /// Limits the work of applying one part of a large transaction. A part ends once its estimated
 /// work, in bytes, reaches this multiple of the target part size.
@@ -216,7 +217,7 @@ impl View<'_> {
     /// another release may scan in a different order.
     fn first_cursor(&self) -> u64 {
         let name = hash::chained(b"cursor 2", self.keyspace().table.hasher().seed());
-        (name >> (u64::BITS - CURSOR_BITS)) & !(SUBTABLES as u64 - 1)
+        (name >> (u64::BITS - CURSOR_BITS)) & !(SUBTABLES as u64 - 1) & !SPREAD_CURSOR
     }
 
     #[inline(always)]
