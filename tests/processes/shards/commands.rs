@@ -121,9 +121,11 @@ fn client_reaches_the_shard_of_each_key(run: &Recorder) {
     run.client("delete a").expect(0);
     run.client("get a").expect(1).complains("not found");
     run.client("version").expect(0);
+    run.client("lock foo -- true").expect(0);
     run.client("stats --shard 2").expect(0).says("curr_items 1");
     run.client("stats --shard 4").expect(2).complains("the shards are 1, 2, 3");
-    assert_eq!(run.client("ping").expect(0).out.lines().count(), 3);
+    run.client("ping").expect(0);
+    run.client("ping --shard 3").expect(0).says(&run.deployment.address(3).to_string());
 
     let home = &run.deployment.0;
     let lb = home.lb.to_string();
@@ -162,10 +164,8 @@ fn client_covers_the_keys_of_all_shards(run: &Recorder) {
 }
 
 fn unsupported_commands_refuse(run: &Recorder) {
-    for line in ["watch foo", "lock foo -- true", "bench --requests 1"] {
-        let finished = run.client(line);
-        assert!(finished.code != 0 && finished.err.contains("is a shard"), "{finished:?}");
-    }
+    run.client("watch foo").expect(1).complains("spread");
+    run.client("bench --redis --requests 1").expect(1).complains("cluster-clients is on");
     let ip = run.deployment.0.lb.ip();
     let line = format!("redis-server --bind {ip}");
     run.store(&line).expect(2).complains("runs several shards");
@@ -221,6 +221,9 @@ fn data_is_copied_and_moved(run: &Recorder) {
     run.store("shards move --key foo --to 2 --dry-run").expect(0).says("Would move");
     run.store("shards remove 3 --dry-run").expect(0).says("Would move");
     run.store("shards balance").expect(0);
+    run.store("shards spread").expect(0).says("already spread");
+    run.store("shards move --database 0 --to 2").expect(1).complains("cannot move as a whole");
+    run.store("config get cluster-clients").expect(0).says("true");
     run.store("shards cancel").expect(0);
 }
 

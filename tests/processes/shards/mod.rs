@@ -5,9 +5,15 @@ mod admission;
 mod backups;
 mod clients;
 mod commands;
+mod dashboard;
+mod databases;
+mod following;
+mod forwarding;
 mod links;
 mod merging;
 mod moves;
+mod spreading;
+mod tools;
 mod users;
 
 use std::collections::HashSet;
@@ -146,11 +152,7 @@ fn misrouted_requests_have_no_effect_at_load_balancers_or_servers() {
         {
             assert_eq!(client.ask(line), moved, "{line}");
         }
-        client.expect(&[
-            ("MSET bar 1 foo 1", CROSS_SLOT),
-            ("MSET bar 1 b 1", CROSS_SLOT),
-            ("SELECT 1", "-ERR SELECT is not allowed in cluster mode"),
-        ]);
+        client.expect(&[("MSET bar 1 foo 1", CROSS_SLOT), ("MSET bar 1 b 1", CROSS_SLOT)]);
         assert!(ask_all(&mut client, "MULTI; SET bar 1; SET b 1; EXEC").ends_with(CROSS_SLOT));
         assert!(ask_all(&mut client, "MULTI; SET bar 1; SET foo 1; EXEC").contains(&moved));
         let script = "redis.call('SET', KEYS[1], 1) redis.pcall('SET', 'foo', 1)";
@@ -256,23 +258,22 @@ fn each_shard_reports_the_problems_of_the_others() {
 }
 
 #[test]
-fn an_existing_cluster_becomes_the_first_shard_if_its_data_allow_it() {
+fn an_existing_cluster_becomes_the_first_shard_with_all_its_databases() {
     let deployment = Deployment::start("");
     deployment.add_cluster("second", 2);
     let mut client = deployment.connect(1);
     ask_all(&mut client, "SET foo 1; SELECT 3; SET other 1");
-    deployment.0.store(&deployment.form(&[1, 2])).expect(1).complains("database 3 has keys");
-    ask_all(&mut client, "FLUSHDB");
     deployment.mark_migration("take");
     deployment.0.store(&deployment.form(&[1, 2])).expect(1).complains("store migrate --repair");
     deployment.mark_migration("end");
     deployment.0.store(&deployment.form(&[2, 1])).expect(1).complains("list this cluster first");
     deployment.connect(2).expect(&[("GET foo", "nil")]);
 
-    deployment.0.store(&deployment.form(&[1, 2])).expect(0).says("0-16383");
-    assert!(client.ask("SET other 1").starts_with('-'), "database 3 is still selected");
-    deployment.connect(1).expect(&[("GET foo", "1"), ("DBSIZE", ":1")]);
-    deployment.connect(2).expect(&[("GET foo", &deployment.moved_foo(1))]);
+    deployment.0.store(&deployment.form(&[1, 2])).expect(0);
+    client.expect(&[("INCR other", ":2")]);
+    for shard in [1, 2] {
+        deployment.connect(shard).expect(&[("GET foo", "1"), ("DBSIZE", ":1")]);
+    }
     deployment.0.store(&deployment.form(&[1])).expect(1).complains("is not in the list");
 }
 
