@@ -88,9 +88,12 @@ impl Deployment {
     }
 
     /// Returns the live clusters that are suspended and no longer members, with their shard IDs.
+    /// Those that are about to be stopped are left out.
     pub(super) fn suspended_outsiders(&self) -> Vec<(usize, ShardId)> {
         let directory = self.directory();
-        let outsiders = self.shards().filter(|number| directory.values().all(|it| it != number));
+        let outsiders = self.shards().filter(|number| {
+            !self.removed.contains_key(number) && directory.values().all(|it| it != number)
+        });
         let suspended = |number: usize| {
             let layout = self.network.clusters[number].layout()?;
             (layout.stage == Stage::Suspended).then_some((number, layout.own))

@@ -112,7 +112,13 @@ impl Scene {
             scene.disaster.is_none()
         })?;
         self.complete_removals()?;
-        self.await_that("the leaders finish or undo every move", Scene::is_idle)?;
+        while !self.is_idle() {
+            // A shard that was cut off learns only now that it has been removed.
+            self.await_that("the leaders finish or undo every move", |scene| {
+                scene.is_idle() || !scene.deployment.suspended_outsiders().is_empty()
+            })?;
+            self.complete_removals()?;
+        }
         self.persist("an interrupted addition can be completed", |it| Command::form(it, false))?;
         self.persist("an interrupted removal can be undone", Command::cancel)?;
         self.clients.finish();
