@@ -100,7 +100,7 @@ pub(crate) fn as_typed(line: &str) -> String {
     INSTEAD.iter().fold(line.to_owned(), |line, (printed, typed)| line.replace(printed, typed))
 }
 
-/// Checks the claim of try-it.md that the killed leader is restarted. `types` runs a shell line.
+/// Checks try-it.md's claim that `store up` restarts the killed leader. `types` runs a shell line.
 pub(crate) fn expect_restart_of_leader(types: impl Fn(&str) -> Finished) {
     let running_servers = "for lock in store-data/srv-*/lock; do read pid < $lock; \
                            grep -s '^State:.[RSD]' /proc/$pid/status; done | wc -l";
@@ -213,7 +213,7 @@ fn play(page: &Path, steps: &[Step]) {
         if !reader.follows(page, step) {
             return;
         }
-        if page.ends_with("try-it.md") && step.line.starts_with("kill ") {
+        if page.ends_with("try-it.md") && step.line.ends_with("# restarts the killed server") {
             expect_restart_of_leader(|line| reader.types(line));
         }
     }

@@ -47,7 +47,7 @@ impl Operator {
         let trial = steps("docs/try-it.md".as_ref()).into_iter();
         for step in trial.filter(|step| !step.line.starts_with("cargo install ")) {
             operator.follow(std::slice::from_ref(&step));
-            if step.line.starts_with("kill ") {
+            if step.line.ends_with("# restarts the killed server") {
                 expect_restart_of_leader(|line| operator.types(0, line));
             }
         }
