@@ -19,7 +19,7 @@ use base::input::duration;
 use base::os::dns::Remote;
 use frontend::ProxySource;
 use lb::config::Policy;
-use model::settings::{self, EvictionPolicy, KeyspaceEvents, parsers};
+use model::settings::{self, EvictDatabases, EvictionPolicy, KeyspaceEvents, parsers};
 use model::shards::EndpointType;
 use model::units::{count, switch};
 use tools::backup::repository::Location;
@@ -127,6 +127,8 @@ options! {
         setting(settings::MEMORY_LIMIT, SERVER, Value("SIZE")).short('m').follows_redis();
     EVICT: EvictionPolicy = parsed,
         setting(settings::EVICT, SERVER, Value("POLICY")).follows_redis();
+    EVICT_DATABASES: EvictDatabases = parsed,
+        setting(settings::EVICT_DATABASES, SERVER, Value("LIST")).follows_redis();
     NOTIFY_KEYSPACE_EVENTS: KeyspaceEvents = parsed,
         setting(settings::NOTIFY_KEYSPACE_EVENTS, SERVER, Value("CLASSES")).follows_redis();
     HISTORY_SIZE: u64 = parsed, setting(settings::HISTORY_SIZE, SERVER, Value("SIZE"));

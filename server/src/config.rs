@@ -11,7 +11,7 @@ use cluster::ids::{ClusterId, FolderId, ServerId};
 use frontend::Direct;
 use frontend::PortOptions;
 use model::limits::{DEFAULT_HISTORY_BYTES, DEFAULT_MAX_VALUE_BYTES};
-use model::settings::{EvictionPolicy, Options};
+use model::settings::{EvictDatabases, EvictionPolicy, Options};
 use storage::log_file::LogOptions;
 use tools::backup::repository::Location;
 
@@ -64,6 +64,8 @@ pub struct ServerConfig {
     pub memory_bytes: Option<u64>,
     /// What the leader does when `memory_bytes` is reached.
     pub eviction: EvictionPolicy,
+    /// The databases to which `eviction` applies.
+    pub evict_databases: EvictDatabases,
     /// The size of the event history for watches, in bytes. Zero disables watches.
     pub history_bytes: u64,
     /// The backup schedule, or `None` if this server writes no scheduled backups.
@@ -132,6 +134,7 @@ impl ServerConfig {
             data_dir: None,
             memory_bytes: None,
             eviction: EvictionPolicy::None,
+            evict_databases: EvictDatabases::default(),
             history_bytes: DEFAULT_HISTORY_BYTES,
             backups: None,
             options: Options::new(),

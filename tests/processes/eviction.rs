@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use support::cluster::{PATIENCE, TestCluster};
 use support::memcached::Connection;
-use support::resp::Redis;
+use support::resp::{Redis, ask_all};
 
 /// MiB of memory for items. A tenth of what the test stores fits.
 const LIMIT_MIB: usize = 4;
@@ -83,4 +83,36 @@ fn load_into_a_nearly_full_cache_reports_no_eviction_in_any_database() {
         cluster.client("load dump").expect(0);
         client.expect(&[("STRLEN large", ":600000"), ("FLUSHALL", "+OK")]);
     }
+}
+
+#[test]
+fn only_the_listed_databases_are_evicted() {
+    let mut cluster = TestCluster::start_with(3, "-m 2 --evict lru");
+    let leader = cluster.wait_for_servers(3);
+    let mut jobs = Redis::open(cluster.lb_client()).unwrap();
+    assert!(jobs.ask("CONFIG SET evict-databases 256").contains("from 0 to 255"));
+    jobs.expect(&[
+        ("CONFIG GET evict-databases", "[evict-databases, all]"),
+        ("CONFIG SET evict-databases 7,0", "+OK"),
+        ("CONFIG GET evict-databases", "[evict-databases, 0,7]"),
+    ]);
+    assert!(jobs.ask("INFO memory").contains("maxmemory_policy:allkeys-lru"));
+    assert!(ask_all(&mut jobs, "SELECT 1; INFO memory").contains("maxmemory_policy:noeviction"));
+    let value = "x".repeat(VALUE_BYTES);
+    let mut add = |number: usize| jobs.call(&["SET", &format!("job{number}"), &value]);
+    (0..50).for_each(|number| assert_eq!(add(number), "+OK"));
+
+    let mut cache = Connection::open(cluster.lb_client()).unwrap();
+    store(&mut cache, 0, 500);
+    cluster.kill9(&leader);
+    cluster.wait_for_leader(PATIENCE);
+    for number in 500..1000 {
+        assert_eq!(cache.set(&format!("item/{number}"), &value).unwrap(), "STORED");
+    }
+
+    // Jobs take the place of the cache, until none of it is left.
+    let mut replies = (50..400).map(|number| (number, add(number)));
+    let (count, refusal) = replies.find(|(_, reply)| reply != "+OK").unwrap();
+    assert!(refusal.starts_with("-OOM") && count > 190, "{count}: {refusal}");
+    assert_eq!(ask_all(&mut jobs, "DBSIZE; SELECT 0; DBSIZE"), format!(":{count}; +OK; :0"));
 }

@@ -57,6 +57,7 @@ pub(super) fn server(options: &Config, name: &str, dir: &Path, key_file: PathBuf
         keep_log: keep_log && backup_to.is_none(),
         memory_bytes: options.given(MEMORY_LIMIT).filter(|bytes| *bytes > 0),
         eviction: options.get(EVICT),
+        evict_databases: options.get(EVICT_DATABASES),
         history_bytes: options.get(HISTORY_SIZE),
         backups: backup_to.map(|to| BackupPlan {
             every: options.get(BACKUP_EVERY),

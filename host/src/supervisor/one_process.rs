@@ -1,6 +1,7 @@
-//! Hosts a load balancer and a server inside the process of `store redis-server`, on one thread.
-//! Each starts and stops independently, so commands treat them like any other node. Additional
-//! nodes get their own processes.
+//! Hosts a load balancer and a server inside the process of `store redis-server`. Their
+//! event loops share one thread, and the server has further threads for its files and background
+//! work. Each starts and stops independently, so commands treat them like any other node.
+//! Additional nodes get their own processes.
 
 use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex};

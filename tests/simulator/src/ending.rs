@@ -4,7 +4,7 @@
 //! sessions while the table is full of active ones, but it must grant one after all clients have
 //! been idle for a while.
 
-use model::item::ItemView;
+use model::item::{DATABASES, ItemView};
 use model::operation::StoreVerb;
 use model::request::Request;
 use model::response::Refusal;
@@ -14,7 +14,7 @@ use state::keystore::{Keystore, item_bytes};
 use crate::clients::Answer;
 use crate::event::Event;
 use crate::history::{Action, Key, OpId, Outcome, Reply, Write, db_of, key_name};
-use crate::oracle::{Counts, Model, Violation, audits, search, witness};
+use crate::oracle::{Counts, Model, Violation, audits, check_protected, search, witness};
 use crate::plan::MAX_HOSTS;
 use crate::queue::Micros;
 use crate::world::World;
@@ -367,7 +367,7 @@ impl World {
     fn ask_for_all(&mut self, client: usize, name: &str) -> (u64, Vec<Request>) {
         let when = self.when();
         let leader = self.leader().and_then(|leader| self.hosts[leader].driver());
-        let is_full = leader.is_some_and(|driver| self.is_full_of_locks(driver.keystore()));
+        let is_full = leader.is_some_and(|driver| self.is_full_for_good(driver.keystore()));
         if let Some(workload) = &self.clients.transactions
             && !is_full
             && client.is_multiple_of(2)
@@ -389,12 +389,15 @@ impl World {
         self.clients.send(client, when, actions)
     }
 
-    /// Whether locks, which are never evicted, may leave no room for the item of a probe.
-    fn is_full_of_locks(&self, keystore: &Keystore) -> bool {
+    /// Whether locks and protected keys, which are never evicted, may leave no room for the item of a probe.
+    fn is_full_for_good(&self, keystore: &Keystore) -> bool {
         let work = &self.plan.work;
         let keys = 0..(work.registers + work.counters + work.mortals) as Key;
         let locks = keys.filter_map(|key| keystore.get(&key_name(key))).filter(ItemView::is_lock);
         let bytes = locks.map(|it| item_bytes(it.key.len() + it.value.len(), true));
+        let evictable = self.plan.evict_databases();
+        let protected = (0..DATABASES).filter(|db| !evictable.contains(*db));
+        let bytes = bytes.chain(protected.map(|db| keystore.size(db).bytes));
         work.memory_bytes.is_some_and(|limit| bytes.sum::<u64>() + PROBE_BYTES > limit)
     }
 
@@ -432,6 +435,7 @@ impl World {
         let memory_bytes = self.plan.work.memory_bytes;
         let (model, counts) =
             witness::check(history, log, self.plan.session_limits(), memory_bytes)?;
+        check_protected(log, self.plan.evict_databases())?;
         // No order of requests explains why an item was evicted.
         if memory_bytes.is_none() {
             search::check_rounds(history, &self.ending.census)?;

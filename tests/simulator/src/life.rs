@@ -127,7 +127,8 @@ impl World {
         let all = EvictionPolicy::ALL;
         let of_all_keys: Vec<_> =
             all.into_iter().filter(|it| it.evicts() && !it.is_volatile()).collect();
-        keystore.set_limits(KeystoreLimits { memory_bytes, policy: *rng.pick(&of_all_keys) });
+        let (policy, databases) = (*rng.pick(&of_all_keys), self.plan.evict_databases());
+        keystore.set_limits(KeystoreLimits { memory_bytes, policy, databases });
         keystore.limit_steps(*rng.pick(&[1, 2, 4, 1000]));
         self.prepare_history(host, keystore);
     }

@@ -2,6 +2,7 @@
 //! faults.
 
 use lb::config::Policy;
+use model::settings::EvictDatabases;
 use state::keystore::sessions::Limits;
 
 use crate::faults::{ALL_FAULTS, Fault, FaultSet};
@@ -280,6 +281,12 @@ impl Plan {
             reply_bytes,
             eviction_grace_us: spared,
         }
+    }
+
+    /// The databases from which leaders may evict. A third of the runs protect all but the first.
+    pub(crate) fn evict_databases(&self) -> EvictDatabases {
+        let list = if Rng::new(self.seed, 1771).chance(333) { "0" } else { "all" };
+        list.parse().expect("both lists are valid")
     }
 
     /// Size of a snapshot's chunks in bytes.

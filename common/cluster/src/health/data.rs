@@ -1,6 +1,8 @@
 //! [Health checks](super) for data that is at risk or missing: backups, migrations from Redis, and
 //! blocking pops whose delivery is in doubt.
 
+use model::settings::{EVICT_DATABASES, Shown, default_of};
+
 use base::os::time::format_duration;
 
 use super::finding::{Finding, Kind};
@@ -36,7 +38,9 @@ pub(super) fn check_backups(status: &Status) -> Vec<Finding> {
 /// Reports that no backups are scheduled, unless the store is empty or is a cache.
 fn check_unscheduled(status: &Status) -> Option<Finding> {
     let said = status.leader()?.said.as_ref()?;
-    (said.keys > 0 && !said.condition.evicts).then(|| {
+    let protects = |it: &Shown| it.name == EVICT_DATABASES && it.value != default_of(&it.name);
+    let is_cache = said.condition.evicts && !status.settings.iter().any(protects);
+    (said.keys > 0 && !is_cache).then(|| {
         Finding::new(
             Kind::NoBackups,
             "no backups are scheduled, and replicas do not protect against accidental \

@@ -25,9 +25,9 @@ use super::client_pause::ClientPause;
 use super::clients::Clients;
 use super::large_requests::LargeRequests;
 use super::monitors::Monitors;
-use super::spread_audits::SpreadAudits;
 use super::slow_log::SlowLog;
 use super::slow_requests::SlowRequests;
+use super::spread_audits::SpreadAudits;
 use crate::access::{Access, ClientAddress};
 
 /// The password from the last `CONFIG SET requirepass` at this port. The cluster stores only its

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use super::parsers::{self, normalized, verbatim};
-use super::{EvictionPolicy, Prefixes, REDIS_CONF, TOO_MANY_USERS, UNHASHED_USERS};
+use super::{EvictDatabases, EvictionPolicy, Prefixes, REDIS_CONF, TOO_MANY_USERS, UNHASHED_USERS};
 use crate::units::{
     count, duration, format_exact_duration, memory_limit, memory_limit_text, period, switch,
 };
@@ -39,6 +39,9 @@ settings! {
     /// evict keys like the corresponding `allkeys-` policies of Redis. With the prefix `volatile-`,
     /// they evict only keys with a TTL. `volatile-ttl` evicts the keys that expire first
     EVICT = "evict", "none", Text(normalized::<EvictionPolicy>);
+    /// The databases from which keys may be evicted, e.g. 0,3-5. Keys in the others are never
+    /// evicted, and their writes evict keys of these
+    EVICT_DATABASES = "evict-databases", "all", Text(normalized::<EvictDatabases>);
     /// Maximum size of a value, e.g. 512k or 2m, up to 8m. Applies to Redis clients only if set
     /// explicitly
     MAX_ITEM_SIZE = "max-item-size", "1m", Bytes(parsers::item_size);

@@ -1,7 +1,11 @@
-//! The values of the `evict` setting, which corresponds to Redis's `maxmemory-policy`.
+//! The values of the settings `evict`, which corresponds to Redis's `maxmemory-policy`, and
+//! `evict-databases`.
 
 use std::fmt;
 use std::str::FromStr;
+
+use crate::item::{DATABASES, Db};
+use crate::shards::{SlotRange, Slots, format_slots};
 
 /// What the leader does when a write would exceed the memory limit. A *volatile* policy evicts only
 /// keys with a TTL, and rejects the write if there are none.
@@ -118,5 +122,73 @@ impl FromStr for EvictionPolicy {
         Self::ALL.into_iter().find(is_meant).ok_or(
             "write noeviction, volatile-ttl, or allkeys- or volatile- before lru, lfu, lrm or random",
         )
+    }
+}
+
+/// The databases from which the policy may evict. The others are *protected*. By default, none is.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct EvictDatabases {
+    /// A bit for each database.
+    protected: [u64; DATABASES as usize / 64],
+}
+
+impl EvictDatabases {
+    /// Returns whether the policy may evict from `db`. That is false for the internal databases.
+    #[inline]
+    pub fn contains(&self, db: Db) -> bool {
+        self.protected.get(usize::from(db / 64)).is_some_and(|bits| bits & (1 << (db % 64)) == 0)
+    }
+
+    /// Returns whether no database is protected.
+    #[inline]
+    pub fn is_all(&self) -> bool {
+        *self == EvictDatabases::default()
+    }
+}
+
+impl fmt::Display for EvictDatabases {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_all() {
+            return f.write_str("all");
+        }
+        let numbers = (0..DATABASES).filter(|db| self.contains(*db));
+        f.write_str(&format_slots(Slots::from_iter(numbers.map(SlotRange::single)).ranges()))
+    }
+}
+
+impl FromStr for EvictDatabases {
+    type Err = &'static str;
+
+    /// Parses `all`, or numbers and ranges that are separated by commas or spaces.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        const INVALID: &str = "write all, or databases from 0 to 255, such as 0,3-5";
+        if text.trim().eq_ignore_ascii_case("all") {
+            return Ok(EvictDatabases::default());
+        }
+        let list = Vec::from_iter(text.split([',', ' ']).filter(|it| !it.is_empty())).join(",");
+        let numbers: Slots = list.parse().map_err(|_| INVALID)?;
+        let mut protected = [u64::MAX; _];
+        for db in numbers.ranges().iter().flat_map(|range| range.first..=range.last) {
+            *protected.get_mut(usize::from(db / 64)).ok_or(INVALID)? &= !(1 << (db % 64));
+        }
+        Ok(EvictDatabases { protected })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_of_databases_are_normalized() {
+        for (text, normal) in
+            [(" ALL ", "all"), ("0-255", "all"), ("255, 4 3,0", "0,3-4,255"), ("63-64", "63-64")]
+        {
+            assert_eq!(text.parse::<EvictDatabases>().unwrap().to_string(), normal);
+        }
+        for invalid in ["", ",", "256", "0-256", "5-3", "-1", "none", "all,1", "1.5", "70000"] {
+            invalid.parse::<EvictDatabases>().unwrap_err();
+        }
+        assert!(!EvictDatabases::default().contains(DATABASES));
     }
 }

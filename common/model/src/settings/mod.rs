@@ -36,7 +36,7 @@ use serde::{Deserialize, Serialize};
 pub use arrivals::{DATABASE_ARRIVALS, presumed_last_revision};
 pub use catalog::*;
 pub use directives::setting_for;
-pub use eviction::{EvictionOrder, EvictionPolicy};
+pub use eviction::{EvictDatabases, EvictionOrder, EvictionPolicy};
 pub use passwords::{FILE_PASSWORDS, FilePasswords};
 pub use redis_conf::{
     BY_CLIENT, CONFIG_FILE, GIVES_PASSWORD, IN_FILE, PROTECTED_BY_PASSWORD, REDIS_CONF, RedisConf,

@@ -21,9 +21,9 @@ use std::time::Duration;
 
 use cluster::control::{OrderOutcome, ToPeer};
 use model::settings::{
-    AUTH_FILE, CLUSTER_ENABLED, Change, ClusterSettings, DEAD_AFTER, EVICT, FilePasswords,
-    GIVES_PASSWORD, MEMORY_LIMIT, Options, READS, SWITCHOVER, SettingsReport, Source,
-    UNHASHED_USERS, VOTERS,
+    AUTH_FILE, CLUSTER_ENABLED, Change, ClusterSettings, DEAD_AFTER, EVICT, EVICT_DATABASES,
+    FilePasswords, GIVES_PASSWORD, MEMORY_LIMIT, Options, READS, SWITCHOVER, SettingsReport,
+    Source, UNHASHED_USERS, VOTERS,
 };
 use raft::{Index, NodeId, Term, Time};
 use state::keystore::KeystoreLimits;
@@ -194,8 +194,11 @@ impl SettingsHandler<'_> {
         let limit = settings.get::<u64>(MEMORY_LIMIT);
         let memory_bytes = limit.or(own_limits.memory_bytes).filter(|bytes| *bytes > 0);
         let policy = settings.get(EVICT).unwrap_or(own_limits.policy);
+        let databases = settings.get(EVICT_DATABASES).unwrap_or(own_limits.databases);
         let lease_reads = is(READS, "lease").unwrap_or(*own_lease_reads);
-        self.driver.local.set_rules(KeystoreLimits { memory_bytes, policy }, lease_reads);
+        self.driver
+            .local
+            .set_rules(KeystoreLimits { memory_bytes, policy, databases }, lease_reads);
         let dead_after = settings.at(options, DEAD_AFTER).map(Duration::from_millis);
         self.members
             .set_dead_after(dead_after.unwrap_or(self.config.dead_after), dead_after.is_some());

@@ -262,8 +262,11 @@ fn on_temporary_thread<T: Send>(load: impl FnOnce() -> T + Send) -> T {
 
 /// Applies this server's own limits, which are used while the cluster has none.
 pub(super) fn apply_limits(keystore: &mut Keystore, config: &ServerConfig) {
-    keystore
-        .set_limits(KeystoreLimits { memory_bytes: config.memory_bytes, policy: config.eviction });
+    keystore.set_limits(KeystoreLimits {
+        memory_bytes: config.memory_bytes,
+        policy: config.eviction,
+        databases: config.evict_databases,
+    });
     keystore.set_history_policy(HistoryPolicy {
         has_explicit_size: config.options.contains_key(HISTORY_SIZE),
         records_watches_since: state::semantics::records_watches_since(config.direct.is_some()),

@@ -141,3 +141,27 @@ fn a_transaction_does_not_list_the_databases_of_only_one_shard() {
     let error = runtime.block_on(cluster.transact(&Transaction::new().then(sizes))).unwrap_err();
     assert!(error.to_string().contains("CROSSSLOT"), "{error}");
 }
+
+#[test]
+fn a_cache_is_evicted_around_a_protected_database_that_moves_in() {
+    let deployment = grown(2);
+    let (mut cache, mut jobs) = (client(&deployment, 1, 2), client(&deployment, 2, 1));
+    cache.expect(&[(
+        "CONFIG SET maxmemory 2mb maxmemory-policy allkeys-lru evict-databases 2",
+        "+OK",
+    )]);
+    deployment.0.store("shards move --database 2 --to 2").expect(0);
+    let value = "x".repeat(10_000);
+    let fill = |redis: &mut Redis, count| {
+        for number in 0..count {
+            assert_eq!(redis.call(&["SET", &format!("key{number}"), &value]), "+OK");
+        }
+    };
+    fill(&mut jobs, 100);
+    fill(&mut cache, 300);
+    deployment.0.store("shards move --database 1 --to 2").expect(0);
+    fill(&mut cache, 600);
+    jobs.expect(&[("DBSIZE", ":100")]);
+    assert!(jobs.ask("INFO").contains("maxmemory_policy:noeviction"));
+    assert!(cache.ask("DBSIZE")[1..].parse::<u64>().unwrap() < 120);
+}

@@ -2,11 +2,19 @@
 //!
 //! In one run out of six, the servers have memory for only a few items. The leader must not evict
 //! an item that was stored after it chose its victims, nor evict much more than the new item needs.
+//! It must not evict from a protected database at all.
 
 use model::collections::Totals;
+use model::item::SCRIPTS_DB;
+use model::operation::any_packed_keys;
+use model::settings::EvictDatabases;
+use raft::Body;
+use state::command;
 use state::keystore::{ITEM_OVERHEAD_BYTES, item_bytes};
 
+use super::Violation;
 use super::model::Item;
+use super::witness::Applied;
 use crate::history::{Action, History, Key, Write, key_name};
 use crate::transactions::Command;
 
@@ -56,6 +64,22 @@ impl EvictionBound {
         let new = self.most_items * self.largest_item + self.largest_value;
         self.limit.is_some_and(|limit| bytes <= 2 * new + self.largest_item.max(limit / 64))
     }
+}
+
+/// Checks that the entries of `log` evict only scripts, and keys in `databases`.
+pub(crate) fn check_protected(log: &[Applied], databases: EvictDatabases) -> Result<(), Violation> {
+    for (entry, index) in log.iter().zip(1..) {
+        if let Body::Command(payload) = &entry.body
+            && let Ok(command) = command::Command::decode(&payload.0)
+            && let command::Action::Evict { keys, .. } = command.action
+            && let Some((db, key)) =
+                any_packed_keys(keys).find(|(db, _)| *db != SCRIPTS_DB && !databases.contains(*db))
+        {
+            let what = format!("entry {index} evicts {} from database {db}", key.escape_ascii());
+            return Err(Violation::new("no key of a protected database is evicted", what));
+        }
+    }
+    Ok(())
 }
 
 fn items_of(command: &Command) -> u64 {

@@ -28,6 +28,7 @@ mod versions;
 mod watchers;
 pub(crate) mod witness;
 
+pub(crate) use eviction::check_protected;
 pub(crate) use model::Model;
 pub(crate) use rules::Rules;
 pub use transactions::Counts;

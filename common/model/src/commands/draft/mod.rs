@@ -81,8 +81,8 @@ pub use routing::{ClientKind, OTHER_SHARD, VACANT, check_keys, check_slots};
 pub use scope::Scope;
 pub use script_calls::ScriptCalls;
 pub use sha_hints::ShaHints;
-pub use spreading::Conflict;
 pub use source::{
     Backlog, Baseline, DumpStatus, Features, HistorySummary, HotKey, HotKeys, MaintenanceStats,
     QueueMeasurement, SaveKind, Saves, ServerInfo, Size, Source, StoredItem,
 };
+pub use spreading::Conflict;

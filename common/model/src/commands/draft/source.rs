@@ -21,7 +21,7 @@ use super::interpreter::KillSwitch;
 use super::last_seen::LastSeenTimes;
 use crate::item::{DATABASES, Db, EventId, FIRST_HIGH_DB, ItemType, Stamp};
 use crate::limits::MAX_PREFIX_BYTES;
-use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};
+use crate::settings::{ClusterSettings, EvictDatabases, EvictionPolicy, KeyspaceEvents};
 
 /// An item as stored in the keystore.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -267,6 +267,7 @@ pub struct ServerInfo {
     /// The memory limit; 0 for none.
     pub memory_limit_bytes: u64,
     pub policy: EvictionPolicy,
+    pub evict_databases: EvictDatabases,
     /// The maximum size of the data for which a majority of the voters has disk space. `None` while
     /// the data is far below that limit.
     pub disk_limit_bytes: Option<u64>,

@@ -18,8 +18,8 @@ use crate::item::DATABASES;
 use crate::limits::MAX_SLOW_REQUESTS;
 use crate::settings::directives::{self, Directive, REDACTED};
 use crate::settings::{
-    BY_CLIENT, DEFAULT_USER, EVICT, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, Source, default_of,
-    setting_for,
+    BY_CLIENT, DEFAULT_USER, EVICT, EVICT_DATABASES, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS, Source,
+    default_of, setting_for,
 };
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::family("config", CONFIG)];
@@ -59,6 +59,7 @@ fn known_parameters(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
         ("appendonly", if facts.saves.is_memory_only() { "no" } else { "yes" }.to_owned()),
         ("cluster-enabled", if draft.is_cluster_enabled() { "yes" } else { "no" }.to_owned()),
         ("databases", if draft.checked_db(1).is_ok() { DATABASES } else { 1 }.to_string()),
+        (EVICT_DATABASES, setting(EVICT_DATABASES).unwrap_or(facts.evict_databases.to_string())),
         ("maxmemory", setting(MEMORY_LIMIT).unwrap_or(facts.memory_limit_bytes.to_string())),
         ("maxmemory-policy", policy.redis_name().to_owned()),
         (NOTIFY_KEYSPACE_EVENTS, setting(NOTIFY_KEYSPACE_EVENTS).unwrap_or_default()),
@@ -163,6 +164,11 @@ fn setting_change(
         && draft.facts().saves.dump_matches(DumpStatus::needs_aof_guard)
     {
         return Err(NO_AOF.to_owned());
+    }
+
+    // A leader of the previous release would evict from all databases.
+    if name == EVICT_DATABASES && draft.version() < 9 && old != Some(new) {
+        return Err("upgrade all servers first".to_owned());
     }
 
     // A parameter without an equivalent store setting is saved under its Redis name, prefixed with

@@ -18,6 +18,7 @@ use crate::commands::errors::NO_PERMISSION;
 use crate::commands::spec::{ANY_KEY, NO_KEY, Spec, Verb};
 use crate::item::SCRIPTS_DB;
 use crate::message::TopicKind;
+use crate::settings::EvictionPolicy;
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::read("info", -1, NO_KEY, info)
     .with(ANY_KEY)
@@ -137,6 +138,9 @@ fn memory(draft: &mut Draft<'_>, facts: &ServerInfo) -> String {
     let percent = |part: u64, whole| format_ratio(100 * part, whole) + "%";
     let code_bytes = breakdown.script_bytes + breakdown.function_bytes;
     let upkeep = &facts.maintenance;
+    // Job libraries check this field to make sure that their keys are not evicted.
+    let is_protected = !facts.evict_databases.contains(draft.db());
+    let policy = if is_protected { EvictionPolicy::None } else { facts.policy };
     format_fields(&[
         ("used_memory", &facts.memory_bytes),
         ("used_memory_human", &format_bytes(facts.memory_bytes)),
@@ -167,7 +171,7 @@ fn memory(draft: &mut Draft<'_>, facts: &ServerInfo) -> String {
         ("number_of_libraries", &libraries),
         ("maxmemory", &facts.memory_limit_bytes),
         ("maxmemory_human", &format_bytes(facts.memory_limit_bytes)),
-        ("maxmemory_policy", &facts.policy.redis_name()),
+        ("maxmemory_policy", &policy.redis_name()),
         ("allocator_frag_ratio", &fragmentation),
         ("allocator_frag_bytes", &breakdown.uncounted_bytes),
         ("allocator_rss_ratio", &"1.00"),

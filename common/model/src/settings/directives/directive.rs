@@ -5,8 +5,8 @@
 
 use super::client_limits::OutputLimits;
 use super::syntax::{self, Syntax};
-use crate::settings::catalog::{EVICT, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS};
-use crate::settings::eviction::EvictionPolicy;
+use crate::settings::catalog::{EVICT, EVICT_DATABASES, MEMORY_LIMIT, NOTIFY_KEYSPACE_EVENTS};
+use crate::settings::eviction::{EvictDatabases, EvictionPolicy};
 use crate::settings::values::KeyspaceEvents;
 
 /// A directive of redis.conf: one row of the table.
@@ -173,6 +173,9 @@ pub fn setting_for(name: &str, text: &str) -> Option<(&'static str, Result<Strin
             syntax::bytes(text).map(|it| it.to_string()).ok_or("argument must be a memory value"),
         ),
         "maxmemory-policy" => (EVICT, text.parse::<EvictionPolicy>().map(|it| it.to_string())),
+        EVICT_DATABASES => {
+            (EVICT_DATABASES, text.parse::<EvictDatabases>().map(|it| it.to_string()))
+        }
         NOTIFY_KEYSPACE_EVENTS => {
             (NOTIFY_KEYSPACE_EVENTS, text.parse::<KeyspaceEvents>().map(|it| it.to_string()))
         }

@@ -21,6 +21,7 @@ const PRODUCERS: &str = "the default for a stream that first uses `XADD IDMP` or
 const FILES: &str = "affects how the store loads and saves [Redis's files](redis-files.md)";
 const ACLS: &str = "see [ACLs](acls.md#files)";
 const CLIENTS: &str = "see [limits for clients](client-memory.md)";
+const EVICTED: &str = "the store's own; see [eviction](settings.md#memory-limit-and-eviction)";
 const ANNOUNCED: &str = "see [the addresses that clients are told](scaling.md#addresses)";
 const TLS: &str = "as in Redis, with `tls-port`";
 const AT_STOP: &str = "with `save`, a stop writes the snapshot even without save points";
@@ -112,6 +113,7 @@ pub static ALL: &[Directive] = &[
         "the data is in `DIR/store-data`. The option `--dir` accepts `DIR`, `DIR/store-data`, or \
          a directory created by `store up` or `store restore`",
     ),
+    used("evict-databases", List, "all", EVICTED).scope(Cluster).option("evict-databases"),
     used(
         "hide-user-data-from-log",
         YesNo,

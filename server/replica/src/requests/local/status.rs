@@ -53,9 +53,7 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
         keys: totals.items,
         memory_bytes: totals.memory_bytes,
         limit_bytes: limits.memory_bytes.unwrap_or(0),
-        evicts: limits.memory_bytes.is_some()
-            && limits.policy.evicts()
-            && !limits.policy.is_volatile(),
+        evicts: local.keystore.can_always_evict(),
         evicted_idle_s: local.telemetry.evicted_idle_s,
         uptime_secs,
         counts: *counts,

@@ -20,7 +20,11 @@ impl Cluster {
     pub(super) fn make_full(&mut self, policy: EvictionPolicy, divisor: u64) -> u64 {
         let keystore = &mut self.driver(1).local.keystore;
         let limit = keystore.memory_bytes() / divisor;
-        keystore.set_limits(KeystoreLimits { memory_bytes: Some(limit), policy });
+        keystore.set_limits(KeystoreLimits {
+            memory_bytes: Some(limit),
+            policy,
+            ..Default::default()
+        });
         limit
     }
 }

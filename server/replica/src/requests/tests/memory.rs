@@ -107,10 +107,11 @@ fn a_follower_stores_whatever_the_leader_has_room_for() {
 fn evicting(servers: u64, items: u64) -> Cluster {
     let mut cluster = Cluster::led(servers);
     let memory_bytes = Some(items * item_bytes(11, false));
-    cluster
-        .driver(1)
-        .keystore_mut()
-        .set_limits(KeystoreLimits { memory_bytes, policy: EvictionPolicy::Lru });
+    cluster.driver(1).keystore_mut().set_limits(KeystoreLimits {
+        memory_bytes,
+        policy: EvictionPolicy::Lru,
+        ..Default::default()
+    });
     cluster
 }
 
@@ -119,7 +120,11 @@ fn victim_that_the_same_pipeline_stores_again_is_not_evicted() {
     for (write, reply) in [("persist v", ":1"), ("set v 9876543210", "+OK")] {
         let mut cluster = Cluster::led(1);
         let memory_bytes = Some(item_bytes(11, true) + item_bytes(11, false));
-        let limits = KeystoreLimits { memory_bytes, policy: EvictionPolicy::VolatileLru };
+        let limits = KeystoreLimits {
+            memory_bytes,
+            policy: EvictionPolicy::VolatileLru,
+            ..Default::default()
+        };
         cluster.driver(1).keystore_mut().set_limits(limits);
         cluster.command(1, "set v 0123456789 ex 100").is("+OK");
         let answer = cluster.command(1, &format!("set a 0123456789, set b 0123456789, {write}"));

@@ -221,6 +221,7 @@ fn facts(local: &LocalState) -> ServerInfo {
         resident_bytes: process.counters.resident_bytes(),
         memory_limit_bytes: keystore.limits().memory_bytes.unwrap_or(0),
         policy: keystore.limits().policy,
+        evict_databases: keystore.limits().databases,
         disk_limit_bytes: obstacles.disk_limit,
         standbys_index: standbys_index(local),
         follower_indexes: node.status().peers.iter().map(|peer| peer.matched).collect(),

@@ -14,6 +14,7 @@ mod partition;
 mod placement;
 mod position;
 mod slabs;
+mod subset;
 mod subtable_set;
 mod subtables;
 mod sums;

@@ -11,6 +11,7 @@
 //! or deleted by prefix. The *sweep* visits the subtables in the background and removes those
 //! items. A *scan* lists the keys of one database, as `SCAN` does.
 
+use std::collections::BTreeSet;
 use std::hint::black_box;
 
 use collections::{Splices, Tree};
@@ -30,6 +31,7 @@ use super::placement::{
     partition_subtable_of, subtable_of,
 };
 use super::slabs::Handle;
+use super::subset::{OptionalSubset, Subset};
 use super::subtable_set::SubtableSet;
 use super::usage::Usage;
 use crate::command::{Action, Command};
@@ -64,6 +66,7 @@ pub(crate) struct Table {
     scanned: PerDatabase<SubtableSet>,
     /// The partitions that were written while they were frozen, and may have slots to merge.
     unmerged: SubtableSet,
+    subset: OptionalSubset,
     pub(crate) databases: Databases,
     hasher: KeyHasher,
     empty: Partition,
@@ -71,10 +74,10 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn new(hasher: KeyHasher) -> Self {
-        let (occupied, scanned, unmerged, databases) = Default::default();
+        let (occupied, scanned, unmerged, subset, databases) = Default::default();
         let empty = Partition::default();
         let partitions = vec![empty.clone(); PARTITIONS];
-        Table { partitions, occupied, scanned, unmerged, databases, hasher, empty }
+        Table { partitions, occupied, scanned, unmerged, subset, databases, hasher, empty }
     }
 
     pub(crate) fn hasher(&self) -> KeyHasher {
@@ -212,7 +215,11 @@ impl Table {
         new: NewItem<'_>,
         garbage: &mut Garbage,
     ) {
-        self.occupy(new.borrowed().database(), subtable_of(hash));
+        let database = new.borrowed().database();
+        self.occupy(database, subtable_of(hash));
+        if old.is_none() {
+            self.subset.insert(database, hash);
+        }
         let partition = &mut self.partitions[partition_of(hash)];
         match old {
             Some(old) => partition.replace((hash, old.handle), new, self.hasher, garbage),
@@ -234,6 +241,7 @@ impl Table {
         garbage: &mut Garbage,
     ) {
         let database = self.at(place).database();
+        self.subset.remove(database, hash);
         let partition = &mut self.partitions[partition_of(hash)];
         partition.remove((hash, handle), self.hasher, garbage);
         if partition.subtable_len(partition_subtable_of(hash)) == 0 {
@@ -299,6 +307,43 @@ impl Table {
         let found = self.scanned.get(database).and_then(|it| it.first_masked(at..SUBTABLES, mask));
         let passed = found.map_or(SUBTABLES, |found| found + 1) - at;
         (passed, self.items_in(found.map(|found| found ^ mask)))
+    }
+
+    /// Returns the hashes of the items that [`Table::index_subset`] has indexed, once it has all.
+    pub(crate) fn subset(&self) -> Option<&BTreeSet<u64>> {
+        self.subset.0.as_ref()?.hashes()
+    }
+
+    /// Starts or continues an index of at most `max_len` items of these `databases`, which must be
+    /// sorted. Examines about `steps` items, and returns how many it has examined.
+    pub(crate) fn index_subset(
+        &mut self,
+        databases: Vec<DatabaseId>,
+        max_len: usize,
+        steps: usize,
+    ) -> usize {
+        let current = self.subset.0.take().filter(|subset| subset.databases == databases);
+        let mut subset = current.unwrap_or_else(|| {
+            Box::new(Subset { databases, hashes: BTreeSet::new(), unvisited: 0, max_len })
+        });
+        let mut examined = 0;
+        while subset.unvisited < SUBTABLES && examined < steps {
+            let (passed, items) = self.next_items(subset.unvisited);
+            subset.unvisited += passed;
+            items.for_each(|item| {
+                examined += 1;
+                if subset.covers(item.database()) {
+                    subset.hashes.insert(self.hash_of(item));
+                }
+            });
+        }
+        subset.max_len = max_len;
+        self.subset.0 = Some(subset);
+        examined
+    }
+
+    pub(crate) fn drop_subset(&mut self) {
+        self.subset.0 = None;
     }
 
     fn items_in(&self, subtable: Option<usize>) -> impl Iterator<Item = ItemRef<'_>> {

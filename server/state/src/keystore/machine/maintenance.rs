@@ -167,6 +167,12 @@ impl Keystore {
         self.eviction.may_find_victims(&self.data)
     }
 
+    /// Returns whether eviction can be expected to make space for any write, so that full memory is
+    /// no reason for concern.
+    pub fn can_always_evict(&self) -> bool {
+        self.eviction.can_always_evict(&self.data.keyspace)
+    }
+
     /// Returns the number of items that have been chosen for eviction but not yet removed.
     pub fn chosen_victims(&self) -> usize {
         self.eviction.chosen.len()

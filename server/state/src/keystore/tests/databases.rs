@@ -112,7 +112,11 @@ fn eviction_takes_items_of_all_databases_but_no_scripts() {
     let long = [7; 300];
     let items = [(0, &b"plain"[..]), (0, &long), (255, b""), (SCRIPTS_DB, b"script")];
     change(&mut keystore, &[], &items.map(|(db, key)| (db, key, Edit::Put(put(b"v")))));
-    keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), policy: EvictionPolicy::Lru });
+    keystore.set_limits(KeystoreLimits {
+        memory_bytes: Some(1),
+        policy: EvictionPolicy::Lru,
+        ..Default::default()
+    });
     let Victims { up_to, keys, .. } = keystore.choose_victims(1 << 20, b"other").unwrap();
     act(&mut keystore, None, Action::Evict { up_to, keys: &keys });
     assert_eq!(
@@ -187,7 +191,7 @@ fn swap_invalidates_chosen_victims() {
     let mortal = Put { deadline_ms: NOW.clock_ms + 9000, ..put(b"cached") };
     change(&mut keystore, &[], &[(0, b"k", Edit::Put(mortal)), (1, b"k", Edit::Put(put(b"kept")))]);
     let policy = EvictionPolicy::VolatileLru;
-    keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), policy });
+    keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), policy, ..Default::default() });
     let Victims { up_to, keys, .. } = keystore.choose_victims(1, b"").unwrap();
     swap(&mut keystore, [0, 1]);
     let mut restarted = there_and_back(&keystore.freeze());

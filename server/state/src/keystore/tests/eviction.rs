@@ -27,7 +27,11 @@ fn full(items: u64) -> Keystore {
         keystore.apply(number + 1, &Command::write(0, None, Operation::Store(store)));
     }
     let memory_bytes = Some(keystore.memory_bytes());
-    keystore.set_limits(KeystoreLimits { memory_bytes, policy: EvictionPolicy::Lru });
+    keystore.set_limits(KeystoreLimits {
+        memory_bytes,
+        policy: EvictionPolicy::Lru,
+        ..Default::default()
+    });
     keystore
 }
 
@@ -96,8 +100,10 @@ fn store_value(keystore: &mut Keystore, key: &str, exptime: i64, value: &[u8]) {
 /// Returns a keystore with capacity for about 10,000 items. It holds 300 frequently read items with
 /// a long TTL, and 300 items without a deadline.
 fn cache(policy: EvictionPolicy) -> Keystore {
-    let mut keystore =
-        Keystore::seeded(KeystoreLimits { memory_bytes: Some(1_600_000), policy }, 1);
+    let mut keystore = Keystore::seeded(
+        KeystoreLimits { memory_bytes: Some(1_600_000), policy, ..Default::default() },
+        1,
+    );
     keystore.set_estimated_time(1_700_000_000_000);
     for number in 0..300 {
         store(&mut keystore, &format!("lasting{number}"), 0);
@@ -182,7 +188,7 @@ fn excess_after_includes_the_proposed_growth() {
 /// the clock are fixed, so every run evicts the same keys.
 fn empty_cache(policy: EvictionPolicy, items: u64) -> Keystore {
     let memory_bytes = Some(items * item_bytes(104, true));
-    let limits = KeystoreLimits { memory_bytes, policy };
+    let limits = KeystoreLimits { memory_bytes, policy, ..Default::default() };
     let mut keystore = Keystore::seeded(limits, 1);
     keystore.set_estimated_time(1_800_000_000_000);
     keystore
@@ -293,4 +299,53 @@ fn the_last_evictable_key_is_found_among_many_exempt_ones() {
     }
     assert!((0..2).all(|_| keystore.choose_victims(1, b"").is_none()));
     assert!(!keystore.may_find_victims());
+}
+
+/// Returns a full keystore with `protected` keys in database 1, half of which have a TTL. Only
+/// database 0 is evictable, and has space for about 500 keys.
+fn beside_protected(protected: u64, policy: EvictionPolicy) -> Keystore {
+    let mut keystore = Keystore::seeded(KeystoreLimits::default(), 1);
+    for number in 0..protected / 2 {
+        run(&mut keystore, &format!("select 1; set job{number} 1; set session{number} 1 ex 9999"));
+    }
+    flood(&mut keystore, 0..500);
+    let (memory_bytes, databases) = (Some(keystore.memory_bytes()), "0".parse().unwrap());
+    keystore.set_limits(KeystoreLimits { memory_bytes, policy, databases });
+    keystore
+}
+
+#[test]
+fn protected_keys_are_never_evicted_and_displace_all_others() {
+    use EvictionPolicy::{Lfu, Lru, VolatileLru, VolatileTtl};
+    for (protected, policy) in [(200, Lru), (8000, Lfu), (200, VolatileTtl), (8000, VolatileLru)] {
+        let mut keystore = beside_protected(protected, policy);
+        flood(&mut keystore, 500..3000);
+        assert_eq!(keystore.size(1).items, protected, "{policy}");
+        assert!(keystore.size(0).items > 200, "{policy}");
+
+        keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), ..keystore.limits() });
+        while keystore.may_find_victims() {
+            let victims = keystore.choose_victims(keystore.excess_after(0), b"");
+            victims.into_iter().for_each(|victims| _ = evict(&mut keystore, &victims));
+        }
+        assert_eq!([0, 1].map(|db| keystore.size(db).items), [0, protected], "{policy}");
+        assert!(!keystore.can_always_evict());
+    }
+}
+
+#[test]
+fn a_small_cache_is_sampled_by_an_index_that_follows_its_database() {
+    let mut keystore = beside_protected(8000, EvictionPolicy::Lru);
+    let indexed = |keystore: &Keystore| Some(keystore.data.keyspace.table.subset()?.len() as u64);
+    flood(&mut keystore, 500..2000);
+    assert_eq!(indexed(&keystore), Some(keystore.size(0).items));
+
+    // The former cache is protected now, and an empty database takes its place.
+    let former = keystore.size(0).items;
+    run(&mut keystore, "swapdb 0 2");
+    let memory_bytes = Some(keystore.memory_bytes() + 20_000);
+    keystore.set_limits(KeystoreLimits { memory_bytes, ..keystore.limits() });
+    flood(&mut keystore, 2000..4000);
+    assert_eq!(keystore.size(2).items, former);
+    assert_eq!(indexed(&keystore), Some(keystore.size(0).items));
 }

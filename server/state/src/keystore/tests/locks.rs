@@ -128,7 +128,11 @@ impl Plain {
 
 /// Returns the keys that a leader with no free memory would evict.
 fn victims(keystore: &mut Keystore) -> Vec<String> {
-    keystore.set_limits(KeystoreLimits { memory_bytes: Some(1), policy: EvictionPolicy::Lru });
+    keystore.set_limits(KeystoreLimits {
+        memory_bytes: Some(1),
+        policy: EvictionPolicy::Lru,
+        ..Default::default()
+    });
     let victims = keystore.choose_victims(1 << 20, b"new").map_or(Vec::new(), |it| it.keys);
     keystore.forget_victims();
     let mut keys: Vec<_> =

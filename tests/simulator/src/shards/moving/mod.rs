@@ -257,8 +257,11 @@ impl Scene {
                 1..12 => None,
                 _ => continue,
             };
-            cluster.limits =
-                KeystoreLimits { memory_bytes, policy: EvictionPolicy::VolatileRandom };
+            cluster.limits = KeystoreLimits {
+                memory_bytes,
+                policy: EvictionPolicy::VolatileRandom,
+                ..Default::default()
+            };
         }
         Ok(())
     }

@@ -398,12 +398,13 @@ fn evictable_bytes(draft: &mut Draft<'_>) -> u64 {
     if !evicts(draft) {
         return 0;
     }
-    let is_volatile = draft.facts().policy.is_volatile();
-    let sizes = draft.databases_in_use().map(|db| draft.size(db));
-    let evictable = sizes.map(|size| match is_volatile {
-        true => size.bytes / size.items.max(1) * size.expiring,
-        false => size.bytes,
-    });
+    let facts = draft.facts();
+    let databases = draft.databases_in_use().filter(|db| facts.evict_databases.contains(*db));
+    let evictable =
+        databases.map(|db| draft.size(db)).map(|size| match facts.policy.is_volatile() {
+            true => size.bytes / size.items.max(1) * size.expiring,
+            false => size.bytes,
+        });
     evictable.sum()
 }
 

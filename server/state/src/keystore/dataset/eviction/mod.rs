@@ -17,21 +17,23 @@
 //! again. If the eviction entry is lost in a change of leader, [`Eviction::forget_victims`] undoes
 //! this.
 //!
-//! **Locks** are never evicted, because two clients could then hold the same lock.
+//! **Locks** are never evicted, because two clients could then hold the same lock. Neither are the
+//! keys of *protected* databases, which the setting `evict-databases` leaves out. If those are most
+//! of the keys, the leader keeps an index of the others, and samples that instead of the table.
 
 mod rank;
 mod sample;
 
 use std::collections::BTreeMap;
 
-use model::item::{CHANNELS_DB, EventKind, SCRIPTS_DB};
+use model::item::{CHANNELS_DB, DATABASES, EventKind, SCRIPTS_DB};
 use model::operation::{any_packed_keys, pack_any_key};
 use model::response::Prefetcher;
-use model::settings::{Class, EvictionOrder, EvictionPolicy};
+use model::settings::{Class, EvictDatabases, EvictionOrder, EvictionPolicy};
 
 use super::Dataset;
 use super::saved_usages::SavedUsages;
-use crate::keystore::items::{BYTES_PER_SLOT, Keyspace, WorkShare};
+use crate::keystore::items::{BYTES_PER_SLOT, DatabaseId, Keyspace, WorkShare};
 use sample::{Candidate, Cursor, Sample};
 
 /// The cost of evicting one item. The work budget is measured in *slots*, where one slot is the
@@ -45,6 +47,13 @@ const MAX_BYTES_PER_ENTRY: u64 = 1 << 20;
 /// The maximum amount of memory freed beyond what is needed.
 const MAX_EXTRA_BYTES: u64 = 64 * 1024;
 
+/// The evictable databases are indexed once they have fewer than one in this many items, and until
+/// they have twice that share.
+const INDEXED_RATIO: u64 = 8;
+
+/// The number of items that each choice of victims examines to build that index.
+const INDEXED_PER_CHOICE: usize = 4096;
+
 /// The limits of this server's keystore. The leader checks them before proposing an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct KeystoreLimits {
@@ -52,6 +61,8 @@ pub struct KeystoreLimits {
     pub memory_bytes: Option<u64>,
     /// What the leader does when the memory limit is reached.
     pub policy: EvictionPolicy,
+    /// The databases from which the policy evicts.
+    pub databases: EvictDatabases,
 }
 
 /// The state of eviction: the items that are chosen but not yet removed, and where the next search
@@ -164,6 +175,7 @@ impl Eviction {
         let max_bytes = needed + (limit / 64).min(MAX_EXTRA_BYTES);
         let percent = victim_percent(order);
         let wanted_bytes = max_bytes * 100 / percent as u64;
+        let indexed = self.update_index(&mut data.keyspace);
         let mut sample = sample::collect(data, self, order, needed, wanted_bytes, protected_key);
         keep_lowest(&mut sample, percent, needed);
         let Sample { candidates, cursor, examined, is_exhaustive, has_wrapped } = sample;
@@ -184,7 +196,7 @@ impl Eviction {
             );
             chosen.push((candidate.hash, candidate.bytes));
         }
-        data.budget.spend(1 + examined);
+        data.budget.spend(1 + examined + indexed);
         let up_to = data.keyspace.position.applied;
         self.cursor = cursor;
         for (hash, bytes) in chosen {
@@ -203,14 +215,51 @@ impl Eviction {
         Some(Victims { up_to, keys, bytes })
     }
 
+    /// Iterates over the databases that have items, and from which the policy may evict.
+    fn evictable_databases(&self, keyspace: &Keyspace) -> impl Iterator<Item = DatabaseId> {
+        let is_evictable =
+            |id: &DatabaseId| self.limits.databases.contains(keyspace.table.databases.number(*id));
+        keyspace.sums.in_use().filter(is_evictable)
+    }
+
     /// Returns the number of items that the policy applies to, including locks.
     fn evictable_items(&self, data: &Dataset) -> u64 {
-        let sums = &data.keyspace.sums;
+        let sizes = self.evictable_databases(&data.keyspace).map(|id| data.keyspace.sums.size(id));
         match self.limits.policy {
             EvictionPolicy::None => 0,
-            policy if policy.is_volatile() => sums.in_use().map(|db| sums.size(db).expiring).sum(),
-            _ => data.keyspace.len(),
+            policy if policy.is_volatile() => sizes.map(|size| size.expiring).sum(),
+            _ if self.limits.databases.is_all() => data.keyspace.len(),
+            _ => sizes.map(|size| size.items).sum(),
         }
+    }
+
+    /// Returns whether the policy covers all keys of its databases, and the protected databases use
+    /// less than nine tenths of the memory limit.
+    pub(crate) fn can_always_evict(&self, keyspace: &Keyspace) -> bool {
+        let KeystoreLimits { memory_bytes: Some(limit), policy, .. } = self.limits else {
+            return false;
+        };
+        let bytes = |id| keyspace.sums.size(id).bytes;
+        let all: u64 = keyspace.sums.in_use().map(bytes).sum();
+        let protected = all - self.evictable_databases(keyspace).map(bytes).sum::<u64>();
+        policy.evicts() && !policy.is_volatile() && protected <= limit / 10 * 9
+    }
+
+    /// Builds the index of the evictable databases a step further if they have few of the items, and
+    /// drops it otherwise. Returns the number of examined items.
+    fn update_index(&self, keyspace: &mut Keyspace) -> usize {
+        let items = self.evictable_databases(keyspace).map(|id| keyspace.sums.size(id).items);
+        let (items, rare) = (items.sum::<u64>(), keyspace.len() / INDEXED_RATIO);
+        if self.limits.databases.is_all() || items > 2 * rare {
+            keyspace.table.drop_subset();
+            return 0;
+        } else if items >= rare && keyspace.table.subset().is_none() {
+            return 0;
+        }
+        let numbers = (0..DATABASES).filter(|db| self.limits.databases.contains(*db));
+        let mut databases = Vec::from_iter(numbers.map(|db| keyspace.table.databases.id(db)));
+        databases.sort_unstable();
+        keyspace.table.index_subset(databases, 2 * rare as usize, INDEXED_PER_CHOICE)
     }
 
     /// Returns `false` if the policy covers no items, or if a complete search has found no victim

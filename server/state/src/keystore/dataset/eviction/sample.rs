@@ -10,6 +10,8 @@
 //! previous search found no candidate. Only a search that skips nothing can show that nothing is
 //! left to evict.
 
+use std::collections::BTreeSet;
+
 use model::settings::EvictionOrder;
 
 use super::Eviction;
@@ -67,6 +69,8 @@ impl Random {
 pub(super) struct Cursor {
     subtable: usize,
     due: Due,
+    /// The position in the index of the evictable databases.
+    hash: u64,
     /// The average memory of the previous search's candidates, or `None` if it found none.
     average_bytes: Option<u64>,
     pub(super) random: Random,
@@ -116,11 +120,18 @@ pub(super) fn collect<'a>(
         covered >= MIN_ITEMS_TO_SKIP
             && covered.saturating_mul(*bytes) / MIN_PARTS_TO_SKIP >= needed_bytes
     });
-    match (covered.saturating_mul(RARE_DEADLINE_RATIO) < data.keyspace.len(), average_bytes) {
-        (false, None) => search.scan_table(),
-        (false, Some(_)) => search.skim_table(),
-        (true, None) => search.scan_deadlines(),
-        (true, Some(average_bytes)) => search.skim_deadlines(covered, average_bytes),
+    let sums = &data.keyspace.sums;
+    let deadlines: u64 = sums.in_use().map(|db| sums.size(db).expiring).sum();
+    let uses_deadlines = eviction.limits.policy.is_volatile()
+        && deadlines.saturating_mul(RARE_DEADLINE_RATIO) < data.keyspace.len();
+    let subset = data.keyspace.table.subset();
+    let subset = subset.filter(|hashes| !uses_deadlines || (hashes.len() as u64) < deadlines);
+    match (subset, uses_deadlines, average_bytes) {
+        (Some(hashes), ..) => search.walk_subset(hashes, average_bytes.is_some()),
+        (None, false, None) => search.scan_table(),
+        (None, false, Some(_)) => search.skim_table(),
+        (None, true, None) => search.scan_deadlines(),
+        (None, true, Some(average_bytes)) => search.skim_deadlines(deadlines, average_bytes),
     }
     let Search { mut sample, bytes, .. } = search;
     sample.cursor.average_bytes = bytes.checked_div(sample.candidates.len() as u64);
@@ -226,6 +237,25 @@ impl<'a> Search<'a, '_> {
         }
     }
 
+    /// Examines the items in the index of the evictable databases, for at most one round. The order
+    /// of their hashes is as good as random.
+    fn walk_subset(&mut self, hashes: &BTreeSet<u64>, skips: bool) {
+        let start = self.sample.cursor.hash;
+        let mut round = hashes.range(start..).chain(hashes.range(..start));
+        let max_gap = if skips { 2 * SKIPPED_PER_EXAMINED } else { 0 };
+        while let Some(&hash) = round.nth(self.sample.cursor.random.below(max_gap + 1)) {
+            self.sample.has_wrapped |= !skips && hash < start;
+            if self.is_complete() {
+                self.sample.cursor.hash = hash;
+                return;
+            }
+            if let Some(item) = self.data.keyspace.table.get_by_hash(hash) {
+                self.examine(item);
+            }
+        }
+        self.sample.is_exhaustive = !skips;
+    }
+
     fn examine_due(&mut self, due: Due) {
         if let Some(item) = due.item_in(&self.data.keyspace.table) {
             self.examine(item);
@@ -239,8 +269,11 @@ impl<'a> Search<'a, '_> {
         if self.eviction.limits.policy.is_volatile() && key_deadline_ms(item) == 0 {
             return;
         }
-        let hash = keyspace.table.hash_of(item);
         let db = keyspace.table.db_of(item);
+        if !self.eviction.limits.databases.contains(db) {
+            return;
+        }
+        let hash = keyspace.table.hash_of(item);
         let is_candidate = keyspace.is_visible(item)
             && (db, item.key()) != (0, self.protected_key)
             && item.view_in(db).is_evictable()
