@@ -28,8 +28,9 @@ def is_complete(status, hosts):
     if not status.get("leader"):
         return False
     servers, balancers = status["servers"].values(), status["load_balancers"]
-    term = status["servers"][status["leader"]]["term"]
-    voters = [it for it in servers if it["vote"] == "voter" and it["term"] == term]
+    # A server that is away has no term.
+    term = status["servers"][status["leader"]].get("term")
+    voters = [it for it in servers if it.get("vote") == "voter" and it.get("term") == term]
     return [it["state"] for it in [*voters, *balancers]] == ["live"] * (2 * hosts)
 
 
