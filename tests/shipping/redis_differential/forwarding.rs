@@ -41,6 +41,18 @@ fn start_spread() -> Background {
     home
 }
 
+/// Returns whether a command stays in database 0, and is not a `SORT` that looks up other keys. As
+/// in Redis Cluster, such a `SORT` fails with an error of its own, also within a transaction.
+fn fits_spread_database(words: &[String]) -> bool {
+    let is_sort = words.iter().any(|it| ["sort", "sort_ro"].contains(&&*it.to_lowercase()));
+    let looks_up = words.windows(2).any(|pair| match &*pair[0] {
+        "by" => pair[1].contains('*'),
+        "get" => pair[1] != "#",
+        _ => false,
+    });
+    !(words[0].eq_ignore_ascii_case("select") || (is_sort && looks_up))
+}
+
 /// Plays the rounds of all families for `seeds`.
 fn play_families(
     home: &Background,
@@ -53,7 +65,7 @@ fn play_families(
         for family in families::ALL {
             let mut round = Round::new(family, seed);
             if placement.is_spread {
-                round.commands.retain(|(_, words)| !words[0].eq_ignore_ascii_case("select"));
+                round.commands.retain(|(_, words)| fits_spread_database(words));
             }
             let (addresses, listeners) = ([home.lb, redis.address], listeners.as_deref_mut());
             if let Err(found) = comparison::play(&round, addresses, listeners, Some(placement)) {
