@@ -3,6 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::Poll;
 use std::time::Duration;
 
 use frontend::FinishedBatch;
@@ -22,7 +25,10 @@ use super::task::{Answer, Ending, Running, all};
 const REPLICA_DELAY: Duration = Duration::from_millis(20);
 
 /// How long `INFO` waits for the key counts of another shard.
-const INFO_TIMEOUT: Duration = Duration::from_millis(300);
+const INFO_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long the opening of a session waits for the slowest shard, if another has opened it.
+const SESSION_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl<S: Shards> Running<'_, S> {
     /// Returns the first request's lone command, as a transaction with a packed reply.
@@ -196,7 +202,7 @@ impl<S: Shards> Running<'_, S> {
         self.reply(combined.unwrap_or(Reply::Nil))
     }
 
-    /// Opens a client's session at the shards that are serving. At any other shard, the client later
+    /// Opens a client's session at the shards that reply in time. At any other shard, the client later
     /// learns that the session is unknown, and opens a new one.
     pub(super) async fn open_session(&mut self) -> Ending {
         let own = self.directory.own();
@@ -209,12 +215,23 @@ impl<S: Shards> Running<'_, S> {
             return Ending::Dropped;
         };
         let open = Request::Write { operation: operation.clone(), confirm: AckFormat::Outcome };
-        let answers = self.ask(shards.iter().map(|id| (*id, 0, open.clone())).collect()).await;
-        let refusals = answers.iter().filter_map(|(_, answer)| match answer {
+        let mut sent = Vec::from_iter(shards.iter().map(|id| self.send(*id, 0, open.clone())));
+        let (mut answers, mut is_late) = (Vec::new(), false);
+        let mut timeout = pin!(self.shards.sleep(SESSION_TIMEOUT));
+        poll_fn(|cx| {
+            sent.retain_mut(|part| {
+                Pin::new(part).poll(cx).map(|it| answers.push(answer_of_write(it))).is_pending()
+            });
+            is_late = is_late || timeout.as_mut().poll(cx).is_ready();
+            let has_enough = sent.is_empty() || (is_late && answers.iter().any(Answer::is_success));
+            if has_enough { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        let refusals = answers.iter().filter_map(|answer| match answer {
             Answer::Refused(why) => Some(*why),
             Answer::Replied(_) | Answer::GivenBack => None,
         });
-        let is_open = answers.iter().any(|(_, answer)| answer.is_success());
+        let is_open = answers.iter().any(Answer::is_success);
         match { refusals }.find(|why| !is_open || *why == Refusal::TooManySessions) {
             Some(why) => self.refuse(why),
             None if is_open => self.confirm_write(),
@@ -223,7 +240,8 @@ impl<S: Shards> Running<'_, S> {
     }
 
     /// Carries out `INFO` on this shard, and adds the other shards' keys to its section `keyspace`.
-    /// A shard that does not reply in time is left out, because libraries need `INFO` to connect.
+    /// Shards that do not reply in time are left out and counted, because libraries need `INFO` to
+    /// connect.
     pub(super) async fn info(&mut self) -> Ending {
         const HEADING: &str = "# Keyspace\r\n";
         let Some((_, command)) = self.command() else { return Ending::Dropped };
@@ -251,14 +269,19 @@ impl<S: Shards> Running<'_, S> {
         let own_bytes =
             rest.split_inclusive('\n').take_while(|it| it.starts_with("db")).map(str::len);
         let (own_lines, after) = rest.split_at(own_bytes.sum());
-        let mut lines = own_lines.to_owned();
+        let (mut lines, mut missing) = (own_lines.to_owned(), self.directory.shards().len() - 1);
         for finished in all(sent.collect()).await {
             if let Answer::Replied(Reply::Text(text) | Reply::Bulk(text)) = self.answer_of(finished)
             {
                 lines.push_str(&String::from_utf8_lossy(&text));
+                missing -= 1;
             }
         }
-        self.reply(Reply::Text(format!("{before}{HEADING}{}{after}", sum_keyspace(&lines)).into()))
+        let mut text = format!("{before}{HEADING}{}{after}", sum_keyspace(&lines));
+        if missing > 0 {
+            _ = write!(text, "\r\n# Shards\r\nkeyspace_missing_shards:{missing}\r\n");
+        }
+        self.reply(Reply::Text(text.into()))
     }
 }
 

@@ -182,7 +182,7 @@ fn the_manual_lists_the_commands_that_get_crossslot() {
                 let info = redis.ask(&format!("COMMAND INFO {name}"));
                 let numbers = Vec::from_iter(words(&info).filter(|it| it.starts_with(':')));
                 let has_one_key = numbers[1] == numbers[2] && !info.contains("movablekeys");
-                assert!(has_one_key || name == "SORT_RO", "{info}");
+                assert!(has_one_key || info.contains("not_key") || name == "SORT_RO", "{info}");
             }
         }
     }

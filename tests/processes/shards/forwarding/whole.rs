@@ -124,7 +124,8 @@ fn a_shard_that_is_down_delays_only_its_own_databases() {
     waiting.send(pipeline("INCR foo")).unwrap();
     let mut other = client(&deployment, 1, 0);
     other.expect(&[("INCR foo", ":1"), ("DBSIZE", ":1")]);
-    assert!(other.ask("INFO").contains("db0:keys=1,"));
+    let info = other.ask("INFO");
+    assert!(info.contains("db0:keys=1,") && info.contains("keyspace_missing_shards:1"), "{info}");
     deployment.0.store("up --servers 1").expect(0);
     assert_eq!(waiting.reply(), ":2");
 }

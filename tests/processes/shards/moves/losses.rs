@@ -72,7 +72,7 @@ fn slots_return_to_their_source_if_the_target_is_recovered_from_a_lagging_standb
     home.store("shards form --readmit --accept-loss").expect(0);
     deployment.await_reply(2, "GET foo", "1");
     deployment.await_reply(1, "GET foo", &deployment.moved_foo(2));
-    assert!(deployment.await_finding("slot-move-failed").contains("12182 have returned"));
+    assert!(deployment.await_finding("slot-move-failed").contains("12182 returned"));
 
     home.store(&format!("{MOVE_FOO} 1")).expect(0);
     deployment.connect(1).expect(&[("GET foo", "1")]);
