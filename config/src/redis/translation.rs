@@ -158,6 +158,7 @@ impl Translation<'_> {
                 Syntax::Path => self.set_file(row.name, option)?,
                 Syntax::Bytes => self.set(line, option, format!("{}b", line.shown))?,
                 Syntax::Seconds => self.set(line, option, format!("{}s", line.shown))?,
+                Syntax::List => self.set(line, option, &line.shown)?,
                 // A text directive that has its default value is treated as unset.
                 Syntax::Text if line.value() == row.default => {}
                 _ => self.set(line, option, line.value())?,

@@ -24,8 +24,10 @@ use super::task::{Answer, Ending, Running, all};
 /// How long a repeated count of replicas lets the followers catch up.
 const REPLICA_DELAY: Duration = Duration::from_millis(20);
 
-/// How long `INFO` waits for the key counts of another shard.
-const INFO_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long `INFO` waits for the key counts of another shard, and how long it does if the client has
+/// asked for just these.
+const INFO_TIMEOUT: Duration = Duration::from_millis(500);
+const KEYSPACE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the opening of a session waits for the slowest shard, if another has opened it.
 const SESSION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -261,9 +263,10 @@ impl<S: Shards> Running<'_, S> {
         };
 
         let others = self.directory.shards().iter().filter(|it| it.id != own && it.is_serving);
+        let timeout = if before.is_empty() { KEYSPACE_TIMEOUT } else { INFO_TIMEOUT };
         let sent = others.map(|shard| {
             let (part, finished) = self.batch.part(vec![keyspace.clone().into()], 0);
-            self.shards.send(shard.id, part.with_time_limit(INFO_TIMEOUT));
+            self.shards.send(shard.id, part.with_time_limit(timeout));
             finished
         });
         let own_bytes =

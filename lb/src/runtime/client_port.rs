@@ -418,7 +418,7 @@ impl ClientPort {
                     items: items.map_or(0, |report| report.keys),
                     items_bytes: items.map_or(0, |report| report.memory_bytes),
                     limit_bytes: items.map_or(0, |report| report.limit_bytes),
-                    evicts: items.is_some_and(|report| report.evicts),
+                    evicts: items.is_some_and(|report| report.evicts || report.settings.evicts()),
                     evicted_idle_s: items.map_or(0, |report| report.evicted_idle_s),
                 };
                 drop(balancer);

@@ -96,6 +96,13 @@ impl Conflict {
 }
 
 impl SettingsReport {
+    /// Returns whether the server has a policy that evicts any keys.
+    pub fn evicts(&self) -> bool {
+        self.shown
+            .iter()
+            .any(|it| it.name == super::EVICT && it.value != super::default_of(&it.name))
+    }
+
     /// Builds the report of the server `name`, whose options are `own`.
     pub fn new(settings: &ClusterSettings, is_pending: bool, name: &str, own: &Options) -> Self {
         SettingsReport {

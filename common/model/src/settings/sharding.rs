@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::vacancy::VACANT_LAYOUT;
 use super::{
     ALL, AUTH_FILE, BACKUP_TO, BY_CLIENT, CLUSTER_CLIENTS, CLUSTER_ENABLED, ClusterSettings,
-    MAX_ITEM_SIZE, PasswordHash, SENTINEL_NAME, VOTERS, default_of,
+    EVICT_DATABASES, MAX_ITEM_SIZE, PasswordHash, SENTINEL_NAME, VOTERS, default_of,
 };
 use crate::item::Db;
 use crate::shards::{Layout, ShardId, Stage};
@@ -149,11 +149,12 @@ impl ClusterSettings {
     }
 
     /// Returns a hash of each property that must be equal on two shards before slots can move
-    /// between them: the users, `max-item-size` and the function `libraries`. If these differed, a
-    /// command that worked before the move could fail after it.
+    /// between them: the users, `max-item-size`, `evict-databases` and the function `libraries`. If
+    /// these differed, a command that worked before the move could fail after it, or a protected key
+    /// could be evicted.
     pub fn move_requirements(&self, libraries: &Hash) -> BTreeMap<String, u64> {
         let mut all = self.fingerprints();
-        all.retain(|name, _| name == "users" || name == MAX_ITEM_SIZE);
+        all.retain(|name, _| ["users", MAX_ITEM_SIZE, EVICT_DATABASES].contains(&name.as_str()));
         let hashes = libraries.fields().map(|(name, code)| xxh3_64_with_seed(code, xxh3_64(name)));
         all.extend(hashes.reduce(u64::wrapping_add).map(|sum| ("functions".to_owned(), sum)));
         all

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use cluster::control::LbState;
 use cluster::spread_audit::{AuditFinding, AuditReport, AuditRequest};
+use cluster::status::Status;
 
 use super::deployment::Deployment;
 use super::scope::concurrently;
@@ -54,11 +55,23 @@ impl Deployment {
         Ok(())
     }
 
-    /// Returns the client addresses of all load balancers that may have clients.
+    /// Returns the client addresses of all load balancers that may have clients. These include those
+    /// of removed shards that are still running, because they keep forwarding.
     fn load_balancers(&self) -> CommandResult<BTreeSet<SocketAddr>> {
-        let mut all = BTreeSet::new();
+        let mut statuses = Vec::new();
         for hosts in self.hosts.values() {
-            let status = query::patient_status(hosts).map_err(|why| unwatched(hosts[0], &why))?;
+            statuses.push(query::patient_status(hosts).map_err(|why| unwatched(hosts[0], &why))?);
+        }
+        let layout = self.ids().next().map(|id| self.read(id)).transpose()?;
+        for removed in layout.iter().flat_map(|it| &it.members).filter(|it| it.is_removed) {
+            let hosts = Vec::from_iter(removed.hosts.iter().map(|host| host.client));
+            let is_it =
+                |it: &Status| it.cluster.is_some_and(|id| id.to_string() == removed.cluster);
+            statuses.extend(query::status(&hosts).ok().filter(is_it));
+        }
+
+        let mut all = BTreeSet::new();
+        for status in statuses {
             let listed = status.load_balancers.iter().filter(|lb| lb.state != LbState::Stopped);
             all.extend(listed.map(|lb| lb.client).chain(status.lb.as_ref().map(|lb| lb.client)));
         }

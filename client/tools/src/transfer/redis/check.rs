@@ -11,7 +11,7 @@ use model::commands::Spec;
 use model::commands::draft::CHANGES_PREFIX;
 use model::item::ItemType;
 use model::limits::item_bytes;
-use model::settings::NOTIFY_KEYSPACE_EVENTS;
+use model::settings::{EVICT_DATABASES, EvictDatabases, NOTIFY_KEYSPACE_EVENTS};
 
 use super::info::{Info, count_in};
 use super::link::{Link, Reply};
@@ -236,7 +236,12 @@ pub(super) async fn compare_settings(
     // Redis's eviction policy applies only if it has a memory limit. A different policy is a
     // problem only if the cluster could evict keys without a TTL and Redis could not.
     let policy = info.field("maxmemory_policy").filter(|_| info.number("maxmemory") != Some(0));
+    let evictable = parameter(to, EVICT_DATABASES).await?;
+    let protects = evictable.parse::<EvictDatabases>().is_ok_and(|it| !it.is_all());
     match (policy.unwrap_or("noeviction"), &*parameter(to, "maxmemory-policy").await?) {
+        (_, ours) if protects && ours != "noeviction" => {
+            notes.push(format!("the cluster evicts by {ours}, from the databases {evictable} only"));
+        }
         (theirs, ours) if theirs == ours => {}
         (theirs, "noeviction") => {
             notes.push(format!("it evicts by {theirs}; the cluster does so only with --evict"));

@@ -88,8 +88,12 @@ impl Copier {
                 journal.record_start(&to.cluster, options.extra_keys != ExtraKeys::Ignore).await?;
                 let rule = journal.write_rule(options.keep);
                 findings.expected.into_iter().for_each(|(db, keys)| rule.expect(db, keys));
-                let mut sweeper =
-                    Sweeper::new(options.extra_keys, options.overwrite, self.from.only_db());
+                let mut sweeper = Sweeper::new(
+                    options.extra_keys,
+                    options.overwrite,
+                    self.from.only_db(),
+                    to.filter.clone(),
+                );
                 let note = |item: &_| sweeper.record_copied(item);
                 let stored = self.from.store(to, &rule, note, progress.clone()).await;
                 begun.push((sweeper, journal, rule));
@@ -142,8 +146,12 @@ impl Copier {
         let (targets, examined) = self.examine().await?;
         let mut forecasts = Vec::new();
         for (to, (mut journal, findings)) in targets.iter().zip(examined) {
-            let mut sweeper =
-                Sweeper::new(options.extra_keys, options.overwrite, self.from.only_db());
+            let mut sweeper = Sweeper::new(
+                options.extra_keys,
+                options.overwrite,
+                self.from.only_db(),
+                to.filter.clone(),
+            );
             let (out, batches) = ItemSender::new(Purpose::Measure);
             let surveying = Survey::of(batches, |item| sweeper.record_copied(item), &progress);
             let (extras, survey) = tokio::join!(self.from.read(to, out), surveying);

@@ -14,6 +14,7 @@ use client_core::api::cluster::Cluster;
 use client_core::api::transaction::{Condition, Op, Transaction};
 
 use super::census::Census;
+use super::cluster::SlotFilter;
 use super::inventory::Inventory;
 use super::journal::{Ending, Journal, Note};
 use super::libraries::Libraries;
@@ -46,6 +47,8 @@ pub(super) struct Sweeper {
     /// Whether keys that clients write during the copy may be removed.
     overwrites: bool,
     only_db: Option<u8>,
+    /// The keys that the shard owned when the copy began.
+    filter: SlotFilter,
     /// The source's keys.
     copied: BTreeMap<u8, FingerprintSet>,
 }
@@ -92,8 +95,13 @@ impl ExtraKeys {
 }
 
 impl Sweeper {
-    pub(super) fn new(policy: ExtraKeys, overwrites: bool, only_db: Option<u8>) -> Sweeper {
-        Sweeper { policy, overwrites, only_db, copied: BTreeMap::new() }
+    pub(super) fn new(
+        policy: ExtraKeys,
+        overwrites: bool,
+        only_db: Option<u8>,
+        filter: SlotFilter,
+    ) -> Sweeper {
+        Sweeper { policy, overwrites, only_db, filter, copied: BTreeMap::new() }
     }
 
     pub(super) fn record_copied(&mut self, item: &ExtendedItem) {
@@ -195,6 +203,10 @@ impl Sweeper {
         while let Some(keys) = inventory.next().await? {
             let mut unwanted = Vec::new();
             for (key, KeyState { token, end_ms, has_expiring_fields }) in keys {
+                // A key that has moved here since may have been copied to its previous shard.
+                if !self.filter.selects(db, &key) {
+                    continue;
+                }
                 let is_current = writes.tokens.contains(&token);
                 let is_copied = self.is_copied(db, &key);
                 // A key that this run has not read counts too, because a later run may read it.

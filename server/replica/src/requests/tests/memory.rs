@@ -135,6 +135,16 @@ fn victim_that_the_same_pipeline_stores_again_is_not_evicted() {
 }
 
 #[test]
+fn database_is_protected_from_the_entry_of_the_setting_on() {
+    let mut cluster = evicting(3, 3);
+    let answer =
+        cluster.command(1, "config set evict-databases 1, select 1; set cached 0123456789");
+    cluster.advance_ms(200);
+    assert!(answer.text().unwrap().contains("-OOM"), "{:?}", answer.text());
+    cluster.command(1, "dbsize").is(":3");
+}
+
+#[test]
 fn least_recently_used_item_is_evicted_on_all_servers() {
     let mut cluster = evicting(3, 3);
     for key in ["a", "b", "c"] {

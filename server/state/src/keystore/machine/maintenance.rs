@@ -30,7 +30,7 @@ impl Keystore {
 
     /// Sets the limits of this server.
     pub fn set_limits(&mut self, limits: KeystoreLimits) {
-        self.eviction.limits = limits;
+        self.eviction.set_limits(limits);
         self.data.indexes.removals.scale_to_memory_limit(limits.memory_bytes);
     }
 

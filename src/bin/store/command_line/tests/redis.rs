@@ -49,6 +49,7 @@ fn redis_flags_are_translated_to_options() {
             "--maxmemory 1G --maxmemory-policy allkeys-lfu",
             "evict=allkeys-lfu memory-limit=1000000000b",
         ),
+        ("--evict-databases 1 2", "evict-databases=1-2"),
         ("--maxmemory 0 --maxmemory-policy allkeys-lru", "evict=allkeys-lru memory-limit=0b"),
         ("--timeout 5 --maxclients 9", "idle-timeout=5s max-connections=9"),
         ("--unixsocket s --unixsocketperm 770", "unix-mask=770 unix-socket=s"),

@@ -272,8 +272,11 @@ impl Target<'_, '_> {
         }
         // Refusing an import after evicting keys for it would lose those keys for nothing. If the
         // size in `Begin` was too low, a shard that evicts therefore exceeds its memory limit until
-        // it serves the imported keys, and can evict them too.
-        let evicts = evicts(self.draft);
+        // it serves the imported keys, and can evict them too. Protected keys must fit now.
+        let mut databases =
+            import.slots.databases().chain((!import.slots.hash_slots().is_empty()).then_some(0));
+        let evictable = self.draft.facts().evict_databases;
+        let evicts = evicts(self.draft) && databases.all(|db| evictable.contains(db));
         let reclaimable = if evicts { u64::MAX } else { 0 };
         if let Some(why) = capacity_error(self.draft, data.len() as u64, reclaimable) {
             return Ok(Answer::Refused(why));

@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use model::item::{CHANNELS_DB, DATABASES, EventKind, SCRIPTS_DB};
 use model::operation::{any_packed_keys, pack_any_key};
 use model::response::Prefetcher;
-use model::settings::{Class, EvictDatabases, EvictionOrder, EvictionPolicy};
+use model::settings::{Class, EVICT_DATABASES, EvictDatabases, EvictionOrder, EvictionPolicy};
 
 use super::Dataset;
 use super::saved_usages::SavedUsages;
@@ -142,6 +142,13 @@ fn keep_lowest(sample: &mut Sample<'_>, percent: usize, needed_bytes: u64) {
 }
 
 impl Eviction {
+    pub(crate) fn set_limits(&mut self, limits: KeystoreLimits) {
+        // Other items may be evictable now.
+        if std::mem::replace(&mut self.limits, limits) != limits {
+            (self.empty_wraps, self.exhausted_at) = (0, None);
+        }
+    }
+
     /// Returns the number of bytes by which the items would exceed the memory limit if they grew by
     /// `change` bytes. Scripts, subscriptions and already chosen victims do not count.
     #[inline]
@@ -160,6 +167,11 @@ impl Eviction {
         missing_bytes: u64,
         protected_key: &[u8],
     ) -> Option<Victims> {
+        // The server passes new settings on only at the end of its turn. Until then, the writes that
+        // follow the setting in the log must already spare the protected databases.
+        if let Some(databases) = data.settings.get(EVICT_DATABASES) {
+            self.set_limits(KeystoreLimits { databases, ..self.limits });
+        }
         let order = self.limits.policy.order()?;
         let limit =
             self.limits.memory_bytes.filter(|_| data.budget.remaining(WorkShare::Choosing) > 0)?;
@@ -206,7 +218,11 @@ impl Eviction {
 
         // Nothing is left to evict if the search covered every item, or if searches have wrapped
         // around twice, and have thus made a full round, without finding a victim.
-        if keys.is_empty() {
+        if keys.is_empty() && self.evictable_items(data) == 0 {
+            // Rounds through a table without any such items say nothing about later ones.
+            self.empty_wraps = 0;
+            return None;
+        } else if keys.is_empty() {
             self.empty_wraps = self.empty_wraps.saturating_add(has_wrapped.into());
             self.exhausted_at = (is_exhaustive || self.empty_wraps >= 2).then_some(up_to);
             return None;
