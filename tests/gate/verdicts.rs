@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 use crate::{ROOT, Repository, outcome};
 
 /// The programs that the scripts call.
-const STEPS: [&str; 22] = [
+const STEPS: [&str; 23] = [
     ".ci/install",
     ".ci/lint",
     "benches/run",

@@ -44,9 +44,11 @@ impl<S: Shards> Running<'_, S> {
     async fn ask(&mut self, parts: Vec<(ShardId, u64, Request)>) -> Vec<(ShardId, Answer)> {
         let send = |(shard, version, request)| (shard, self.send(shard, version, request));
         let (shards, sent): (Vec<_>, Vec<_>) = parts.into_iter().map(send).unzip();
-        let answers = all(sent).await.into_iter().map(|finished| match &finished.requests[..] {
-            [Request::Write { .. }] => answer_of_write(finished),
-            _ => self.answer_of(finished),
+        let answers = all(sent).await.into_iter().map(|finished| {
+            match matches!(finished.requests[..], [Request::Write { .. }]) {
+                true => answer_of_write(finished),
+                false => self.answer_of(finished),
+            }
         });
         shards.into_iter().zip(answers).collect()
     }

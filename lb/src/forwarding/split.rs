@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, BytesMut};
 use model::commands::Spec;
-use model::operation::{Operation, Touch, pack_key};
+use model::operation::{Operation, pack_key};
 use model::request::{DeferredCount, Keys, Request};
 use model::response::Refusal;
 use model::shards::{ShardId, slot_of};
@@ -117,10 +117,10 @@ impl<S: Shards> Running<'_, S> {
     /// the part of a `gat` is harmless, because it sets the same expiry time again.
     pub(super) async fn split_get(&mut self) -> Ending {
         let request = self.batch.requests[0].clone();
-        let keys = Vec::from_iter(match &request {
-            Request::Write { operation: Operation::Touch(touch), .. } => touch.keys().collect(),
-            _ => Vec::from_iter(request.keys_to_read()),
-        });
+        let mut keys = Vec::from_iter(request.keys_to_read());
+        if let Request::Write { operation: Operation::Touch(touch), .. } = &request {
+            keys = touch.keys().collect();
+        }
         let Some(shares) = divide(&self.directory, &keys, &Vec::from_iter(0..keys.len())) else {
             return Ending::GivenBack;
         };
@@ -172,8 +172,8 @@ impl Answer {
     pub(super) fn is_worse_than(&self, other: &Answer) -> bool {
         let rank = |answer: &Answer| match answer {
             Answer::Refused(Refusal::OutcomeUnknown | Refusal::SessionOver) => 3,
+            Answer::Refused(_) | Answer::Replied(_) => 2 - u8::from(answer.is_transient()),
             Answer::GivenBack => 0,
-            _ => 2 - u8::from(answer.is_transient()),
         };
         rank(self) > rank(other)
     }
@@ -192,14 +192,11 @@ impl Answer {
 fn with_keys<'k>(request: &Request, keys: impl Iterator<Item = &'k [u8]>) -> Request {
     let mut packed = BytesMut::new();
     keys.for_each(|key| pack_key(key, &mut packed));
-    match request {
-        Request::Get { form, .. } => {
-            Request::Get { keys: Keys::packed(packed.freeze()), form: *form }
-        }
-        Request::Write { operation: Operation::Touch(touch), confirm } => {
-            let operation = Operation::Touch(Touch { keys: packed.freeze(), ..*touch });
-            Request::Write { operation, confirm: confirm.clone() }
-        }
-        other => other.clone(),
+    let mut part = request.clone();
+    if let Request::Get { keys, .. } = &mut part {
+        *keys = Keys::packed(packed.freeze());
+    } else if let Request::Write { operation: Operation::Touch(touch), .. } = &mut part {
+        touch.keys = packed.freeze();
     }
+    part
 }

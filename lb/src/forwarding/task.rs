@@ -176,20 +176,18 @@ impl<S: Shards> Running<'_, S> {
 
     async fn send_to_one(&mut self, shard: ShardId, version: u64, end: usize) -> Ending {
         let mut requests = self.batch.requests[..end].to_vec();
-        match &mut requests[..] {
-            [Request::Transaction(pop)] if pop.delivery_tag != 0 => {
-                locked(&self.forwarder.pops).insert(pop.delivery_tag, shard);
-            }
-            // A ticket of another shard has no place in this shard's queues.
-            [Request::Poll(poll)] => {
-                if let Poll::Keys(poll) = &mut **poll
-                    && poll.ticket.is_some_and(|it| shard_of_index(it.number) != shard)
-                    && !poll.args.is_empty()
-                {
-                    (poll.ticket, poll.hold) = (None, std::mem::take(&mut poll.wait));
-                }
-            }
-            _ => {}
+        if let [Request::Transaction(pop)] = &requests[..]
+            && pop.delivery_tag != 0
+        {
+            locked(&self.forwarder.pops).insert(pop.delivery_tag, shard);
+        }
+        // A ticket of another shard has no place in this shard's queues.
+        if let [Request::Poll(poll)] = &mut requests[..]
+            && let Poll::Keys(poll) = &mut **poll
+            && poll.ticket.is_some_and(|it| shard_of_index(it.number) != shard)
+            && !poll.args.is_empty()
+        {
+            (poll.ticket, poll.hold) = (None, std::mem::take(&mut poll.wait));
         }
         let finished = self.send_with_ids(shard, version, requests, self.batch.ids).await;
         // The poll may have got a receipt, with its place in the queue and the IDs that `$` meant.
@@ -336,6 +334,14 @@ fn size_of_request(request: &Request) -> usize {
         Request::Write { operation, .. } => operation.encoded_bytes(),
         Request::Poll(poll) => poll.bytes(),
         Request::Replied(reply) => reply.len(),
-        other => other.keys_to_read().map(<[u8]>::len).sum(),
+        Request::Get { .. } | Request::MetaGet { .. } | Request::List(_) => {
+            request.keys_to_read().map(<[u8]>::len).sum()
+        }
+        Request::Version
+        | Request::Stats { .. }
+        | Request::Verbosity { .. }
+        | Request::Discover { .. }
+        | Request::Quit
+        | Request::Answered { .. } => 0,
     }
 }

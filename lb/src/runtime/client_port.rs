@@ -549,6 +549,8 @@ mod tests {
             config_version: 7,
         };
         let balancer = Arc::new(Mutex::new(Balancer::new(settings, SavedState::default())));
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let _context = runtime.enter();
         let (started, counters) = (Instant::now(), Arc::default());
         let port = ClientPort::new(balancer, Policy::Leader, started, counters, 5002, None);
         let mut batch = Batch::detached(vec![request.clone()]);

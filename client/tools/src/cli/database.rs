@@ -27,8 +27,8 @@ use model::response::Refusal;
 use protocol::memcached::parse_refusal;
 use tokio::time::{Instant, sleep};
 
-use super::exit::{Stop, refusal};
-use super::shards::{NOT_UPGRADED, require_forwarding};
+use super::exit::{NOT_UPGRADED, Stop, refusal};
+use super::shards::require_forwarding;
 use super::text::display_bytes;
 
 /// The time after which a store without transactions is probed again, in case it has been upgraded.

@@ -9,7 +9,10 @@ use client_core::api::transaction::TransactionError;
 use client_core::error::Error;
 
 use super::console::Console;
-use super::shards::NOT_UPGRADED;
+
+/// The error on shards of which some nodes still run release 1.1.0.
+pub(super) const NOT_UPGRADED: &str = "these shards do not forward requests until all of their \
+    nodes run this release: finish the upgrade, or choose one shard with --shard";
 
 /// The command succeeded.
 pub(crate) const SUCCESS: u8 = 0;

@@ -10,12 +10,8 @@ use client_core::api::cluster::Cluster;
 use client_core::api::transaction::TransactionError;
 use model::shards::ShardId;
 
-use super::exit::{Stop, refusal};
+use super::exit::{NOT_UPGRADED, Stop, refusal};
 use crate::transfer::read_layout;
-
-/// The error on shards of which some nodes still run release 1.1.0.
-pub(super) const NOT_UPGRADED: &str = "these shards do not forward requests until all of their \
-    nodes run this release: finish the upgrade, or choose one shard with --shard";
 
 /// Part of the error with which such a shard refuses `SELECT 1`, in either release.
 const ONLY_DATABASE_0: &str = "only database 0";

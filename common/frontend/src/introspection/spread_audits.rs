@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::os::sync::locked;
 use cluster::spread_audit::{AUDIT_LEASE, AuditFinding, AuditReport, AuditRequest};
-use model::commands::draft::Conflict;
+use model::request::spreading::Conflict;
 use model::transaction::Transaction;
 use tokio::time::Instant;
 

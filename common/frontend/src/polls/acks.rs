@@ -278,7 +278,7 @@ mod tests {
             assert!(acks.poll(now).is_none());
             acks.poll(now + COALESCE_WINDOW).expect("it is due")
         };
-        (0..MAX_TAGS).for_each(|_| acks.begin(acks.next_tag()).ack());
+        acks.inherit(Settlements { acked: (1..=MAX_TAGS as u64).collect(), requeued: Vec::new() });
         let (call, all) = (send(Duration::ZERO), acks.unsent());
         acks.handle_reply(COALESCE_WINDOW, finish(call, Ok(all.undelivered())));
         assert_eq!((acks.unsent(), acks.timeout()), (all, Some(COALESCE_WINDOW + POSTPONE_FOR)));

@@ -47,10 +47,12 @@ pub use arguments::{database, integer};
 pub use demand::{Demand, Want};
 pub use description::{describe, help};
 pub use double::text as double_text;
+pub use draft::{POSITION_BITS, Place, SPREAD_CURSOR, slot_of_cursor};
 pub use errors::{
     CLUSTER_DISABLED, MEMORY_ONLY, NO_PERMISSION, NOT_AN_INTEGER, NOT_IN_A_TRANSACTION,
     SYNTAX_ERROR, error_quoting, unknown_command, unsupported_option, wrong_arity,
 };
+pub use families::changes::SPREAD_DATABASE;
 pub use families::changes::{entry_fields, stream_prefix};
 pub(crate) use families::channels::DELIVERED;
 pub use families::channels::{
@@ -67,11 +69,11 @@ pub use families::scripts::script_sha;
 pub use families::shards::{
     GET_LAYOUT, LAYOUT_CHANGED, NEXT_MESSAGE, RECEIVE_MESSAGE, SET_LAYOUT, SPAN_SLOTS, answer_in,
 };
+pub(crate) use families::sort::stays_in_slot;
 pub(crate) use families::unacked::keep as keep_unacked;
 pub use families::unacked::{IN_DOUBT_AFTER, Origin, UNACKED, UnackedPop};
 pub use families::users::{CHANGE_SETTINGS, LOAD_USERS};
 pub(crate) use families::withdrawn::is_withdrawn;
-pub use placement::{POSITION_BITS, Place, SPREAD_CURSOR, slot_of_cursor};
 pub use spec::{Access, KeySpec, Spec, Verb};
 pub use table::max_argument_bytes;
 

@@ -14,6 +14,7 @@ pub mod poll;
 pub mod replicas;
 pub mod settlements;
 mod shards;
+pub mod spreading;
 pub mod waiter;
 pub mod watch;
 

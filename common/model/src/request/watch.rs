@@ -22,12 +22,6 @@ use crate::transaction::{Reply, ReplyEncoding, Scope, Transaction, put_single};
 
 pub(super) const MALFORMED: Reply = Reply::static_error("ERR the request of a watch is malformed");
 
-/// The reply to a watch of a spread database, whose changes have no common order.
-pub const SPREAD_DATABASE: Reply = Reply::static_error(
-    "ERR database 0 is spread over shards, so it cannot be watched: keep the watched keys in \
-     another database, or use keyspace notifications",
-);
-
 /// A request for one page of the items with a key prefix, regardless of their types.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ListItems {

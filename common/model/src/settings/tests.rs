@@ -20,7 +20,7 @@ fn user(name: &str, password: &str) -> String {
 #[test]
 fn defaults_keep_the_stored_form_that_other_releases_compare() {
     let stored = Vec::from_iter(ALL.iter().map(|it| default_of(it.name))).join(",");
-    let released = ",false,0,none,1048576,33554432,60000,,,,mymaster,false,false,index,30000,,\
+    let released = ",false,0,none,all,1048576,33554432,60000,,,,mymaster,false,false,index,30000,,\
                     3600000,24,false,redis,";
     assert_eq!(stored, released);
 }

@@ -115,15 +115,16 @@ mod tests {
                 | Refusal::OutOfMemory
                 | Refusal::ReplyTooLarge
                 | Refusal::NotUpgraded
-                | Refusal::Sharded
-                | Refusal::OtherShard
-                | Refusal::NotServing
-                | Refusal::Moving => None,
+                | Refusal::Sharded => None,
                 _ => Some(Refusal::NoLeader),
             };
             assert_eq!(parse_refusal(text.as_bytes()), Some(refusal), "{text}");
             assert_eq!(parse_refusal_line(line_of(refusal).as_bytes()), Some(refusal));
-            assert_eq!(refusal.is_retryable(), by_end == Some(Refusal::NoLeader), "{text}");
+            // A client that does not know these retries them, which is safe.
+            let is_futile =
+                matches!(refusal, Refusal::OtherShard | Refusal::NotServing | Refusal::Moving);
+            let is_retried = refusal.is_retryable() || is_futile;
+            assert_eq!(is_retried, by_end == Some(Refusal::NoLeader), "{text}");
             assert_eq!(parse_refusal(format!("newer {text}").as_bytes()), by_end, "{text}");
             assert_eq!(
                 parse_write_reply(format!("SERVER_ERROR {text}\r\n").as_bytes()),

@@ -15,11 +15,12 @@
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use model::commands::SPREAD_DATABASE;
 use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, entry_fields, integer, stream_prefix};
 use model::item::{Event, EventId, Events};
 use model::limits::{MAX_READ_REPLY_BYTES, MAX_REPLY_BYTES, MAX_WATCHED_PREFIXES};
 use model::request::poll::{EventsPoll, EventsReply};
-use model::request::watch::{ListItems, Page, SPREAD_DATABASE, narrow_prefix};
+use model::request::watch::{ListItems, Page, narrow_prefix};
 use model::transaction::{REPLY_TOO_LARGE, Reply, ReplyEncoding, Transaction};
 
 use super::encode::put_number;

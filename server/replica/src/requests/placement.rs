@@ -66,7 +66,16 @@ pub(super) fn refuse_partial_covers(settings: &ClusterSettings, batch: &mut Batc
             matches!(operation.target(), Target::Prefix(_) | Target::All(_)) && lacks_database_0()
         }
         Request::List(_) => lacks_database_0(),
-        _ => false,
+        Request::Get { .. }
+        | Request::MetaGet { .. }
+        | Request::Poll(_)
+        | Request::Replied(_)
+        | Request::Version
+        | Request::Stats { .. }
+        | Request::Verbosity { .. }
+        | Request::Discover { .. }
+        | Request::Quit
+        | Request::Answered { .. } => false,
     });
 }
 

@@ -33,6 +33,15 @@ pub(super) fn command(args: &[&str]) -> Request {
     Request::Transaction(encode(0, args, ReplyEncoding::Resp2))
 }
 
+/// Returns a tool's transaction with one command, which covers only the shard that receives it.
+pub(super) fn on_one_shard(args: &[&str]) -> Transaction {
+    let mut builder = Builder::default();
+    builder.then(&[model::commands::SPAN_SLOTS]);
+    builder.then(args);
+    let body = builder.body(ReplyShape::Branch, 0);
+    Transaction::new(body, ReplyEncoding::Packed, DEFAULT_MAX_VALUE_BYTES).expect("it is valid")
+}
+
 fn encode(db: Db, args: &[impl AsRef<[u8]>], encoding: ReplyEncoding) -> Transaction {
     let mut builder = Builder::default();
     builder.then(args);

@@ -43,6 +43,7 @@ mod names;
 mod numbering;
 mod open;
 mod packed_reply;
+mod place;
 pub(super) mod reply;
 mod reply_builder;
 mod routing;
@@ -54,7 +55,6 @@ mod sha_hints;
 mod slots;
 mod small_map;
 mod source;
-mod spreading;
 mod strings;
 
 pub use budget::{BYTES_PER_ITEM, Budget};
@@ -74,10 +74,12 @@ pub use names::{CHANGES_PREFIX, check_stream_name};
 pub use numbering::{OwnedSwap, Swap};
 pub use open::OpenCollection;
 pub use packed_reply::{PackedReply, ReplyPart, ReplyParts};
+pub(crate) use place::CURSOR_SLOT_SHIFT;
+pub use place::{POSITION_BITS, Place, SPREAD_CURSOR, slot_of_cursor};
 pub use reply::{CommandResult, OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use reply_builder::ReplyBuilder;
-pub(crate) use routing::SlotPolicy;
 pub use routing::{ClientKind, OTHER_SHARD, VACANT, check_keys, check_slots};
+pub(crate) use routing::{Routing, SlotPolicy};
 pub use scope::Scope;
 pub use script_calls::ScriptCalls;
 pub use sha_hints::ShaHints;
@@ -85,4 +87,3 @@ pub use source::{
     Backlog, Baseline, DumpStatus, Features, HistorySummary, HotKey, HotKeys, MaintenanceStats,
     QueueMeasurement, SaveKind, Saves, ServerInfo, Size, Source, StoredItem,
 };
-pub use spreading::Conflict;

@@ -8,8 +8,8 @@
 //! slot. A shard *holds* a slot if it owns the slot and has its items. It can own a slot without the
 //! items only after it has been restored or replaced.
 
+use super::place::{Place, slot_of_cursor};
 use super::reply::Reply;
-use crate::commands::{Place, Spec, slot_of_cursor};
 use crate::item::Db;
 use crate::settings::ClusterSettings;
 use crate::shards::{Layout, SLOTS, Slots, Stage, first_slot_of, slot_in, slot_of};
@@ -71,21 +71,6 @@ pub(crate) enum SlotPolicy {
     AnyOwned,
 }
 
-impl SlotPolicy {
-    /// Returns the policy for a command of `client`, or for a condition if there is no `spec`.
-    /// `is_lone` is whether the command is its transaction's only one.
-    #[inline]
-    pub(crate) fn of(spec: Option<&Spec>, client: ClientKind, is_lone: bool) -> SlotPolicy {
-        let is_split = is_lone && client == ClientKind::Plain;
-        match spec {
-            _ if client == ClientKind::Tool => SlotPolicy::AnyOwned,
-            Some(spec) if is_split && spec.is_splittable() => SlotPolicy::AnyOwned,
-            Some(spec) => spec.slot_policy(),
-            None => SlotPolicy::Declared,
-        }
-    }
-}
-
 /// How the sender of a transaction sees the shards.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientKind {
@@ -107,7 +92,7 @@ pub(crate) struct Routing<'a> {
     pub(super) client: ClientKind,
     /// Whether the transaction is [one command](crate::transaction::Transaction::lone_command),
     /// and no script is running.
-    pub(super) is_lone: bool,
+    pub(crate) is_lone: bool,
     /// The slot of the transaction's first place.
     slot: Option<u16>,
     /// The reply, if the transaction is misrouted.
@@ -122,7 +107,7 @@ impl<'a> Routing<'a> {
         Some(Routing::new(layout, settings.serves_cluster_clients(), ClientKind::Plain))
     }
 
-    pub(super) fn new(
+    pub(crate) fn new(
         layout: &'a Layout,
         serves_cluster_clients: bool,
         client: ClientKind,
@@ -138,7 +123,7 @@ impl<'a> Routing<'a> {
     /// Records that the transaction uses `place`. The first place determines the transaction's
     /// slot. Fails with `CROSSSLOT` if a later one cannot be used together with that slot.
     #[inline]
-    pub(super) fn claim(&mut self, place: Place<'_>, policy: SlotPolicy) -> Result<(), Reply> {
+    pub(crate) fn claim(&mut self, place: Place<'_>, policy: SlotPolicy) -> Result<(), Reply> {
         match place {
             Place::Key(db, key) => self.claim_slot(slot_in(db, key), policy),
             Place::Channel(_, name) if self.serves_cluster_clients => {
@@ -171,7 +156,7 @@ impl<'a> Routing<'a> {
     }
 
     /// Like [`Routing::claim`], for a command that a script calls.
-    pub(super) fn claim_in_script(
+    pub(crate) fn claim_in_script(
         &mut self,
         place: Place<'_>,
         policy: SlotPolicy,

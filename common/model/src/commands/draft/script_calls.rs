@@ -66,7 +66,7 @@ impl ScriptCalls {
     }
 
     /// Returns whether a recorded argument is truncated, or is the note on omitted arguments.
-    pub(super) fn is_abridged(arg: &[u8]) -> bool {
+    pub(crate) fn is_abridged(arg: &[u8]) -> bool {
         arg.len() > MAX_ARGUMENT_BYTES || arg.ends_with(b" more arguments)")
     }
 

@@ -11,7 +11,12 @@ use crate::commands::draft::{CHANGES_PREFIX, CommandResult, Draft, Reply};
 use crate::commands::errors::NO_PERMISSION;
 use crate::commands::spec::{FULL_PERMISSIONS, INTERNAL, NO_KEY, STANDALONE, Spec};
 use crate::item::{Event, EventKind, Events, ItemType};
-use crate::request::watch::SPREAD_DATABASE;
+
+/// The reply to a watch of a spread database, whose changes have no common order.
+pub const SPREAD_DATABASE: Reply = Reply::static_error(
+    "ERR database 0 is spread over shards, so it cannot be watched: keep the watched keys in \
+     another database, or use keyspace notifications",
+);
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("changes.poll", -4, NO_KEY, reject_in_transaction).with(STANDALONE | INTERNAL),

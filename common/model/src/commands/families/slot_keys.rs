@@ -11,10 +11,10 @@ use super::scan::{Options, ScanTarget, as_slot, scan_page};
 use crate::commands::arguments::number;
 use crate::commands::category;
 use crate::commands::draft::{
-    CommandResult, Draft, REPLY_TOO_LARGE, Reply, ReplyBuilder, ReplyPart,
+    CURSOR_SLOT_SHIFT, CommandResult, Draft, POSITION_BITS, REPLY_TOO_LARGE, Reply, ReplyBuilder,
+    ReplyPart, SPREAD_CURSOR, slot_of_cursor,
 };
 use crate::commands::errors::CLUSTER_DISABLED;
-use crate::commands::placement::{CURSOR_SLOT_SHIFT, POSITION_BITS, SPREAD_CURSOR, slot_of_cursor};
 use crate::commands::spec::{ANY_KEY, AT_LEADER, ONE_KEY, ROUTED_BY_CURSOR, Spec, since};
 use crate::limits::MAX_READ_REPLY_BYTES;
 use crate::shards::{Layout, SLOTS, SlotRange, slot_of, slot_of_prefix};

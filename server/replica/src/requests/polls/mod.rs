@@ -22,8 +22,8 @@ pub(super) mod waiters;
 mod watches;
 
 use cluster::forward::AttemptOutcome;
+use model::commands::SPREAD_DATABASE;
 use model::request::poll::Poll;
-use model::request::watch::SPREAD_DATABASE;
 use raft::Time;
 
 use super::forwarding::Forwarding;

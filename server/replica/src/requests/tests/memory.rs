@@ -137,8 +137,8 @@ fn victim_that_the_same_pipeline_stores_again_is_not_evicted() {
 #[test]
 fn database_is_protected_from_the_entry_of_the_setting_on() {
     let mut cluster = evicting(3, 3);
-    let answer =
-        cluster.command(1, "config set evict-databases 1, select 1; set cached 0123456789");
+    cluster.play(1, &["a", "b", "c"].map(ten).concat()).expect(&"STORED\r\n".repeat(3));
+    let answer = cluster.command(1, "config set evict-databases 1, select 1; set d 0123456789");
     cluster.advance_ms(200);
     assert!(answer.text().unwrap().contains("-OOM"), "{:?}", answer.text());
     cluster.command(1, "dbsize").is(":3");

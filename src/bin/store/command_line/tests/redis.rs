@@ -41,6 +41,12 @@ fn all_forms_of_redis_server_yield_the_same_options() {
 }
 
 #[test]
+fn a_list_in_redis_conf_is_translated_in_full() {
+    let (found, _) = read("redis-server FILE", "evict-databases 1 2").unwrap();
+    assert!(found.contains("evict-databases=1 2"), "{found}");
+}
+
+#[test]
 fn redis_flags_are_translated_to_options() {
     for (flags, wanted) in [
         ("--port 0 --dir=d", "cport=0 dir=d"),
@@ -49,7 +55,6 @@ fn redis_flags_are_translated_to_options() {
             "--maxmemory 1G --maxmemory-policy allkeys-lfu",
             "evict=allkeys-lfu memory-limit=1000000000b",
         ),
-        ("--evict-databases 1 2", "evict-databases=1-2"),
         ("--maxmemory 0 --maxmemory-policy allkeys-lru", "evict=allkeys-lru memory-limit=0b"),
         ("--timeout 5 --maxclients 9", "idle-timeout=5s max-connections=9"),
         ("--unixsocket s --unixsocketperm 770", "unix-mask=770 unix-socket=s"),

@@ -9,7 +9,7 @@ use crate::oracle::Violation;
 use crate::rng::Rng;
 use crate::shards::TAGS;
 use crate::shards::network::Network;
-use crate::shards::request::transaction;
+use crate::shards::request::{on_one_shard, transaction};
 
 /// Changes a large hash, and extends its short TTL. A target whose clock is ahead loses its copy.
 const KEEP_ALIVE: &str = "
@@ -29,11 +29,11 @@ impl Noise {
     pub(super) fn advance(&mut self, network: &mut Network) -> Result<(), Violation> {
         let cluster = network.rng.below(network.clusters.len() as u64) as usize;
         if self.call.is_none() && network.rng.chance(80) {
-            let line = match network.may_lose_data && network.rng.chance(60) {
-                true => "FLUSHALL".to_owned(),
-                false => random_change(&mut network.rng),
+            let call = match network.may_lose_data && network.rng.chance(60) {
+                true => on_one_shard(&["FLUSHALL"]),
+                false => transaction(&Vec::from_iter(random_change(&mut network.rng).split(' '))),
             };
-            self.call = Some(Call::new(transaction(&Vec::from_iter(line.split(' '))), cluster));
+            self.call = Some(Call::new(call, cluster));
         }
         if self.keep_alive.is_none() && network.rng.chance(15) {
             let value = network.rng.between(100, 999).to_string();
@@ -50,14 +50,15 @@ impl Noise {
 
         if self.listing.is_none() && !network.may_lose_data && network.rng.chance(10) {
             let first = network.clusters[cluster].layouts.len() - 1;
-            self.listing = Some((Call::new(transaction(&["KEYS", "*"]), cluster), first));
+            self.listing = Some((Call::new(on_one_shard(&["KEYS", "*"]), cluster), first));
         }
         if let Some((call, first)) = &mut self.listing
             && let Some(ending) = call.advance(network)?
         {
             let layouts = network.clusters[call.cluster].layouts.iter().skip(*first).flatten();
             let is_foreign = |key: &&Reply| matches!(key, Reply::Bulk(key) if !layouts.clone().any(|it| it.holds(slot_of(key))));
-            if let Ending::Replied(Reply::Array(keys)) = ending
+            if let Ending::Replied(reply) = ending
+                && let keys = last_array(reply)
                 && let Some(key) = keys.iter().find(is_foreign).filter(|_| !network.may_lose_data)
             {
                 return Err(Violation::new(
@@ -69,6 +70,16 @@ impl Noise {
         }
         Ok(())
     }
+}
+
+/// Returns the elements of the reply to the last command of a branch.
+fn last_array(reply: Reply) -> Vec<Reply> {
+    let elements = |reply: Reply| match reply.unpacked() {
+        Reply::Array(elements) => elements,
+        other => panic!("{other:?} is no array"),
+    };
+    let last = |reply| elements(reply).pop().expect("the branch has replies");
+    elements(last(last(reply)))
 }
 
 fn random_change(rng: &mut Rng) -> String {

@@ -7,12 +7,10 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 
-use super::routing::{ClientKind, Routing, SlotPolicy};
-use super::script_calls::ScriptCalls;
-use crate::commands::families::sort;
-use crate::commands::{Access, Place, Spec};
+use super::poll::Poll;
+use crate::commands::draft::{ClientKind, Routing, ScriptCalls, SlotPolicy};
+use crate::commands::{Access, Place, Spec, stays_in_slot};
 use crate::item::Db;
-use crate::request::poll::Poll;
 use crate::settings::VACANT_LAYOUT;
 use crate::shards::{Layout, Moves, Stage};
 use crate::transaction::{ReplyShape, Transaction};
@@ -133,7 +131,7 @@ fn on_several_shards(place: Place<'_>) -> Place<'_> {
 /// Returns false for a `SORT` whose patterns can name keys of other slots.
 fn sorts_within_slot<'a>(args: impl Iterator<Item = &'a [u8]> + Clone) -> bool {
     !Spec::of(args.clone()).is_some_and(|spec| matches!(spec.name, "sort" | "sort_ro"))
-        || sort::stays_in_slot(&Vec::from_iter(args.map(Bytes::copy_from_slice)))
+        || stays_in_slot(&Vec::from_iter(args.map(Bytes::copy_from_slice)))
 }
 
 /// Iterates over the valid calls whose keys were recorded in full.
