@@ -8,6 +8,7 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
+use base::os::sync::locked;
 use frontend::FinishedBatch;
 use model::commands::Spec;
 use model::operation::{Operation, Outcome};
@@ -146,17 +147,20 @@ impl<S: Shards> Running<'_, S> {
             return Ending::GivenBack;
         }
         let mut pending = Vec::from_iter(others.map(|shard| (shard.id, 0, command.clone().into())));
-        if name == "script|flush" {
-            base::os::sync::locked(&self.forwarder.scripts).clear();
-        }
         if !command.writes() {
-            pending.insert(0, (own, 0, command.into()));
-            let answers = self.ask(pending).await;
+            pending.insert(0, (own, 0, command.clone().into()));
+            let mut answers = self.ask(pending).await;
+            if name == "script|exists" {
+                self.share_scripts(&command, &mut answers);
+            }
             return self.combine(name, answers, false).await;
         }
 
         let mut answers = self.ask(vec![(own, 0, command.into())]).await;
         let has_effects = answers.iter().all(|(_, answer)| answer.is_success());
+        if has_effects && name == "script|flush" {
+            locked(&self.forwarder.scripts).clear();
+        }
         while has_effects && !pending.is_empty() {
             let (mut again, done): (Vec<_>, Vec<_>) =
                 self.ask(pending.clone()).await.into_iter().partition(|it| it.1.is_transient());
@@ -168,6 +172,26 @@ impl<S: Shards> Running<'_, S> {
             }
         }
         self.combine(name, answers, has_effects).await
+    }
+
+    /// Amends the answers to `SCRIPT EXISTS`: a script that one shard has exists on all of them if this
+    /// load balancer [supplies its source](super::scripts).
+    fn share_scripts(&self, command: &Transaction, answers: &mut [(ShardId, Answer)]) {
+        let mut lists = Vec::from_iter(answers.iter_mut().filter_map(|(_, answer)| match answer {
+            Answer::Replied(Reply::Array(found)) => Some(found),
+            Answer::Replied(_) | Answer::Refused(_) | Answer::GivenBack => None,
+        }));
+        let scripts = locked(&self.forwarder.scripts);
+        for (at, sha) in command.lone_command().into_iter().flatten().skip(2).enumerate() {
+            if scripts.contains(sha)
+                && lists.iter().any(|it| it.get(at) == Some(&Reply::Integer(1)))
+            {
+                lists
+                    .iter_mut()
+                    .filter_map(|it| it.get_mut(at))
+                    .for_each(|it| *it = Reply::Integer(1));
+            }
+        }
     }
 
     /// Answers the command `name`, given the answers of all shards.

@@ -10,7 +10,7 @@ use model::request::poll::Poll;
 use model::request::watch::ListItems;
 use model::request::{Request, RequestKind};
 use model::shards::{ShardId, first_slot_of, shard_of_index, slot_in, slot_of};
-use model::transaction::{ClientKind, Transaction};
+use model::transaction::{ClientKind, ReplyEncoding, Transaction};
 use protocol::resp::encode::QUEUED;
 
 use super::Directory;
@@ -187,6 +187,7 @@ fn route_transaction(directory: &Directory, transaction: &Transaction) -> Route 
     if transaction.client_kind(directory.serves_cluster_clients()) != ClientKind::Plain {
         return own;
     }
+    let db = Db::from(transaction.parts().db);
     let lone = || transaction.lone_command().and_then(|args| Some((Spec::of(args)?, args)));
     let several = |spanning| lone().map_or(own, |_| Route::Several(spanning));
     match transaction.home(directory.serves_cluster_clients()) {
@@ -212,6 +213,11 @@ fn route_transaction(directory: &Directory, transaction: &Transaction) -> Route 
             _ => own,
         },
         None => match lone().map(|(spec, _)| spec.name) {
+            // The script cache that matters to a client is the one where its scripts run.
+            Some("script|exists") if directory.is_whole(db) => Route::Slot(first_slot_of(db)),
+            None if directory.is_whole(db) && transaction.form != ReplyEncoding::Packed => {
+                Route::Slot(first_slot_of(db))
+            }
             Some("info") => Route::Several(Spanning::Info),
             Some("unacked.settle") => Route::Several(Spanning::Settlements),
             Some("changes.list") => match ListItems::from_transaction(transaction) {

@@ -33,6 +33,11 @@ impl Scripts {
         *self = Scripts::default();
     }
 
+    /// Returns whether the script with this SHA-1 can be supplied to any shard.
+    pub(super) fn contains(&self, sha: &[u8]) -> bool {
+        self.sources.contains_key(&sha.to_ascii_lowercase())
+    }
+
     /// Remembers the source of an `EVAL`. Returns the `EVAL` to run in place of an `EVALSHA`.
     fn handle(&mut self, mut args: Args<'_>) -> Option<Vec<Vec<u8>>> {
         let name = args.next()?.to_ascii_lowercase();

@@ -27,6 +27,7 @@ mod imports;
 pub(super) mod info;
 pub(super) mod items;
 pub(super) mod keys;
+mod layouts;
 pub(super) mod lists;
 pub(super) mod memory;
 pub(super) mod migration;

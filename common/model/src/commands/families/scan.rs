@@ -1,18 +1,19 @@
 //! `SCAN` and `KEYS`, and the helpers that they share with `HSCAN` and similar commands.
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::slot_keys;
 use crate::commands::arguments::{integer, is_keyword, number};
 use crate::commands::category;
 use crate::commands::draft::{
-    CommandResult, Draft, REPLY_TOO_LARGE, Reply, ReplyBuilder, ReplyPart,
+    CURSOR_SLOT_SHIFT, CommandResult, Draft, POSITION_BITS, REPLY_TOO_LARGE, Reply, ReplyBuilder,
+    ReplyPart, SPREAD_CURSOR, slot_of_cursor,
 };
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::glob;
 use crate::commands::spec::{ANY_KEY, AT_LEADER, NO_KEY, READ_ONLY, Spec};
 use crate::limits::{MAX_READ_REPLY_BYTES, REPLY_PART_BYTES};
-use crate::shards::{SLOTS, SlotRange, slot_of};
+use crate::shards::{Layout, SLOTS, SlotRange, slot_of};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("scan", -2, NO_KEY, scan)
@@ -148,7 +149,7 @@ fn scan(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let cursor = parse_cursor(&args[1])?;
     let options = Options::parse(&args[2..], ScanTarget::Keys)?;
     let (next, keys) = match draft.is_spread() && draft.has_plain_client() {
-        true => slot_keys::scan_spread(draft, cursor, options)?,
+        true => scan_spread(draft, cursor, options)?,
         false => scan_page(draft, cursor, &options)?,
     };
     Ok(page_reply(next, keys))
@@ -173,6 +174,50 @@ pub(super) fn scan_page(
             return Ok((cursor, found.keys));
         }
     }
+}
+
+/// Scans one page of a spread database, in passes like those of `CLUSTERSCAN`. Returns the next
+/// cursor and the keys.
+///
+/// The cursor must be a number that JavaScript can hold. It consists of the first slot of the pass,
+/// a checksum, and the position. The checksum covers the server and the pass's
+/// [fingerprint](fingerprint_of), and the pass starts again if either has changed.
+fn scan_spread(
+    draft: &mut Draft<'_>,
+    cursor: u64,
+    mut options: Options<'_>,
+) -> Result<(u64, ReplyBuilder), Reply> {
+    let (layout, first) = (draft.shard_layout(), slot_of_cursor(cursor));
+    let range = SlotRange { first, last: last_held_slot(layout, first) };
+    options.slots = Some(range);
+
+    let origin = draft.first_cursor();
+    let checksum = xxh3_64_with_seed(fingerprint_of(layout, range).as_bytes(), origin);
+    let start_at = |slot: u16| (u64::from(slot) << CURSOR_SLOT_SHIFT) | SPREAD_CURSOR;
+    let pass = start_at(first) | ((checksum << POSITION_BITS) % (1 << CURSOR_SLOT_SHIFT));
+    let position = Some(cursor ^ pass).filter(|it| it >> POSITION_BITS == 0).unwrap_or(0);
+    let (next, keys) = scan_page(draft, origin + position, &options)?;
+    let next = match next {
+        0 if range.last + 1 == SLOTS => 0,
+        0 => start_at(range.last + 1),
+        _ => pass | (next - origin),
+    };
+    Ok((next, keys))
+}
+
+/// Returns the last of the consecutive slots from `first` that the cluster holds.
+pub(super) fn last_held_slot(layout: Option<&Layout>, first: u16) -> u16 {
+    let Some(layout) = layout else { return SLOTS - 1 };
+    let held = layout.held_slots();
+    held.ranges().iter().find(|range| range.contains(first)).map_or(first, |range| range.last)
+}
+
+/// Returns a text that changes whenever a slot joins or leaves the range of a pass, even if the
+/// slot has returned since. The pass must then start again, or it could miss that slot's keys.
+pub(super) fn fingerprint_of(layout: Option<&Layout>, range: SlotRange) -> String {
+    let grants = layout.iter().flat_map(|layout| layout.slots.grants());
+    let in_range = grants.filter(|it| it.range.first <= range.last && range.first <= it.range.last);
+    format!("{:x}.{:x}", range.last, in_range.map(|grant| grant.epoch).max().unwrap_or(0))
 }
 
 fn keys(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {

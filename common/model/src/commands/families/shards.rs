@@ -28,14 +28,15 @@ use bytes::Bytes;
 use collections::types::Hash;
 
 use super::imports;
+use super::layouts::{record_arrival, store_layout};
 use super::migration::HOLDS;
 use super::unacked::{UNACKED, UnackedPop};
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::spec::{ADMIN, ANY_KEY, AT_LEADER, FULL_PERMISSIONS, INTERNAL, NO_KEY, Spec};
 use crate::item::CHANNELS_DB;
-use crate::settings::{CLUSTER_CLIENTS, DATABASE_ARRIVALS, SHARD_LAYOUT, presumed_last_revision};
+use crate::settings::{SHARD_LAYOUT, presumed_last_revision};
 use crate::shards::messages::Answer;
-use crate::shards::{Contents, Layout, Slots};
+use crate::shards::{Contents, Layout};
 use crate::version::FORWARDING;
 
 /// The name of the command that reads the layout.
@@ -106,25 +107,6 @@ fn set(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     }
     store_layout(draft, &json, forwards);
     Ok(Reply::OK)
-}
-
-/// Records that the transaction gives slots to the shard. See
-/// [`with_arrival`](crate::settings::ClusterSettings::with_arrival) for the arguments.
-pub(super) fn record_arrival(draft: &mut Draft<'_>, gain: (&Layout, &Slots), last_revision: u64) {
-    if let Some(value) = draft.settings().with_arrival(gain, draft.revision() + 1, last_revision) {
-        draft.configure(DATABASE_ARRIVALS, &value);
-    }
-}
-
-/// Replaces the layout with `json`. `forwards` is whether the new layout
-/// [does](Layout::forwards).
-pub(super) fn store_layout(draft: &mut Draft<'_>, json: &str, forwards: bool) {
-    // A shard of release 1.1.0 has served cluster clients even if the setting was off.
-    let is_upgrade = forwards && draft.shard_layout().is_some_and(|old| !old.forwards());
-    if is_upgrade && draft.settings().get(CLUSTER_CLIENTS) == Some(false) {
-        draft.configure(CLUSTER_CLIENTS, "true");
-    }
-    draft.configure(SHARD_LAYOUT, json);
 }
 
 /// Counts the cluster's items, and looks for data that prevents it from becoming a shard. An

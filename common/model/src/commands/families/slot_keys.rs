@@ -1,23 +1,21 @@
 //! The commands that find keys by their hash slots: `CLUSTER COUNTKEYSINSLOT`,
-//! `CLUSTER GETKEYSINSLOT`, `CLUSTERSCAN`, and `SCAN` in a spread database. Keys are not indexed by
-//! slot, so each of them scans the database.
+//! `CLUSTER GETKEYSINSLOT` and `CLUSTERSCAN`. Keys are not indexed by slot, so each of them scans the
+//! database.
 
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::scan::{Options, ScanTarget, as_slot, scan_page};
+use super::scan::{Options, ScanTarget, as_slot, fingerprint_of, last_held_slot, scan_page};
 use crate::commands::arguments::number;
 use crate::commands::category;
 use crate::commands::draft::{
-    CURSOR_SLOT_SHIFT, CommandResult, Draft, POSITION_BITS, REPLY_TOO_LARGE, Reply, ReplyBuilder,
-    ReplyPart, SPREAD_CURSOR, slot_of_cursor,
+    CommandResult, Draft, REPLY_TOO_LARGE, Reply, ReplyBuilder, ReplyPart,
 };
 use crate::commands::errors::CLUSTER_DISABLED;
 use crate::commands::spec::{ANY_KEY, AT_LEADER, ONE_KEY, ROUTED_BY_CURSOR, Spec, since};
 use crate::limits::MAX_READ_REPLY_BYTES;
-use crate::shards::{Layout, SLOTS, SlotRange, slot_of, slot_of_prefix};
+use crate::shards::{SLOTS, SlotRange, slot_of, slot_of_prefix};
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::read("clusterscan", -2, ONE_KEY, clusterscan)
     .with(AT_LEADER | ANY_KEY | ROUTED_BY_CURSOR | since(9))
@@ -134,35 +132,6 @@ fn clusterscan(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     reply(next, keys)
 }
 
-/// Scans one page of a spread database, in passes like those of [`clusterscan`]. Returns the next
-/// cursor and the keys.
-///
-/// The cursor must be a number that JavaScript can hold. It consists of the first slot of the pass,
-/// a checksum, and the position. The checksum covers the server and the pass's
-/// [fingerprint](fingerprint_of), and the pass starts again if either has changed.
-pub(super) fn scan_spread(
-    draft: &mut Draft<'_>,
-    cursor: u64,
-    mut options: Options<'_>,
-) -> Result<(u64, ReplyBuilder), Reply> {
-    let (layout, first) = (draft.shard_layout(), slot_of_cursor(cursor));
-    let range = SlotRange { first, last: last_held_slot(layout, first) };
-    options.slots = Some(range);
-
-    let origin = draft.first_cursor();
-    let checksum = xxh3_64_with_seed(fingerprint_of(layout, range).as_bytes(), origin);
-    let start_at = |slot: u16| (u64::from(slot) << CURSOR_SLOT_SHIFT) | SPREAD_CURSOR;
-    let pass = start_at(first) | ((checksum << POSITION_BITS) % (1 << CURSOR_SLOT_SHIFT));
-    let position = Some(cursor ^ pass).filter(|it| it >> POSITION_BITS == 0).unwrap_or(0);
-    let (next, keys) = scan_page(draft, origin + position, &options)?;
-    let next = match next {
-        0 if range.last + 1 == SLOTS => 0,
-        0 => start_at(range.last + 1),
-        _ => pass | (next - origin),
-    };
-    Ok((next, keys))
-}
-
 /// Returns the cursor that begins a pass at `slot`, or the one that ends the scan for `None`.
 fn start_of_pass(slot: Option<u16>) -> String {
     slot.map_or_else(|| "0".to_owned(), |slot| format_cursor("0", slot, 0))
@@ -176,21 +145,6 @@ fn format_cursor(fingerprint: &str, slot: u16, position: u64) -> String {
 fn parse_cursor(cursor: &[u8]) -> Option<(&str, u64)> {
     let (fingerprint, rest) = str::from_utf8(cursor).ok()?.split_once('-')?;
     Some((fingerprint, rest.split_once('-')?.1.parse().ok()?))
-}
-
-/// Returns the last of the consecutive slots from `first` that the cluster holds.
-fn last_held_slot(layout: Option<&Layout>, first: u16) -> u16 {
-    let Some(layout) = layout else { return SLOTS - 1 };
-    let held = layout.held_slots();
-    held.ranges().iter().find(|range| range.contains(first)).map_or(first, |range| range.last)
-}
-
-/// Returns a text that changes whenever a slot joins or leaves the range of a pass, even if the
-/// slot has returned since. The pass must then start again, or it could miss that slot's keys.
-fn fingerprint_of(layout: Option<&Layout>, range: SlotRange) -> String {
-    let grants = layout.iter().flat_map(|layout| layout.slots.grants());
-    let in_range = grants.filter(|it| it.range.first <= range.last && range.first <= it.range.last);
-    format!("{:x}.{:x}", range.last, in_range.map(|grant| grant.epoch).max().unwrap_or(0))
 }
 
 /// Returns the slot of all keys that match `pattern`, or `None` if their slots can differ.

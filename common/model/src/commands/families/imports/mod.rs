@@ -31,7 +31,7 @@ use collections::types::Hash;
 use serde::{Deserialize, Serialize};
 
 use super::functions::LIBRARIES;
-use super::{shards, unacked};
+use super::{layouts, unacked};
 use crate::commands::draft::{CommandResult, Draft, Item, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::item::{CHANNELS_DB, ItemType};
@@ -67,7 +67,7 @@ pub(super) fn receive(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
             let answer = target.handle(&args[2])?;
             let new = target.layout;
             if new != *old {
-                shards::store_layout(draft, &new.next(new.stage).to_string(), new.forwards());
+                layouts::store_layout(draft, &new.next(new.stage).to_string(), new.forwards());
             }
             answer
         }
@@ -277,7 +277,7 @@ impl Target<'_, '_> {
             import.slots.databases().chain((!import.slots.hash_slots().is_empty()).then_some(0));
         let evictable = self.draft.facts().evict_databases;
         let evicts = evicts(self.draft) && databases.all(|db| evictable.contains(db));
-        let reclaimable = if evicts { u64::MAX } else { 0 };
+        let reclaimable = if evicts { u64::MAX } else { evictable_bytes(self.draft) };
         if let Some(why) = capacity_error(self.draft, data.len() as u64, reclaimable) {
             return Ok(Answer::Refused(why));
         }
@@ -301,7 +301,7 @@ impl Target<'_, '_> {
             self.set_stage(ImportStage::Serving);
             // `revision() + 1` is the index of this transaction's own log entry.
             self.layout.acquire(slots, epoch, self.draft.revision() + 1);
-            shards::record_arrival(self.draft, (&self.layout, slots), revision);
+            layouts::record_arrival(self.draft, (&self.layout, slots), revision);
             self.layout.moves.moved_at_ms = self.unix_ms();
             self.layout.moves.activation = Some((epoch, self.unix_ms()));
             return Answer::Done;
