@@ -109,7 +109,7 @@ impl<'a> Judge<'a> {
         if !self.placement.is_spread || is_among(command, SPLIT) {
             return (false, false);
         }
-        (self.slots_of(command).len() > 1, has_hidden_keys(command))
+        (self.slots_of(command).len() > 1, has_hidden_keys(command) || self.is_malformed(command))
     }
 
     /// Returns whether the transaction of the `queued` commands must be refused, and whether it may
@@ -123,13 +123,22 @@ impl<'a> Judge<'a> {
         slots.extend(queued.iter().flat_map(|command| self.slots_of(command)));
         let may_refuse = has_any(FOR_ALL_SHARDS)
             || has_any(FOR_ALL_KEYS)
-            || queued.iter().any(|command| has_hidden_keys(command));
+            || queued.iter().any(|command| has_hidden_keys(command) || self.is_malformed(command));
         (slots.len() > 1, may_refuse)
     }
 
-    fn slots_of(&mut self, command: &[String]) -> BTreeSet<u16> {
+    fn keys_of(&mut self, command: &[String]) -> Reply {
         let request = ["command", "getkeys"].into_iter().chain(command.iter().map(|it| &**it));
-        let keys = self.reference.ask(&Vec::from_iter(request)).parts;
+        self.reference.ask(&Vec::from_iter(request))
+    }
+
+    /// Returns whether a command announces more keys than it has. It fails either way.
+    fn is_malformed(&mut self, command: &[String]) -> bool {
+        self.keys_of(command).line.starts_with("-ERR Invalid arguments specified")
+    }
+
+    fn slots_of(&mut self, command: &[String]) -> BTreeSet<u16> {
+        let keys = self.keys_of(command).parts;
         let bytes = |key: &Reply| Vec::from_iter(key.content.chars().map(|it| it as u8));
         keys.iter().map(|key| slot_of(&bytes(key))).collect()
     }

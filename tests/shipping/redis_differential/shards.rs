@@ -101,7 +101,10 @@ fn commands_are_routed_as_by_valkey_cluster() {
             counts[usize::from(misrouted)] += 1;
             // Valkey finds no keys in a malformed command, so it reports that error instead.
             let both_refuse = is_misrouted(&replies[0]) && replies[1].starts_with("-ERR ");
-            if misrouted && replies[0] != replies[1] && !both_refuse {
+            // Valkey redirects a `MOVE` or `COPY` to another database, and refuses it there.
+            let leaves_database = replies[0].contains("needs its databases whole")
+                && ["move", "copy"].contains(&&*command[0].to_lowercase());
+            if misrouted && replies[0] != replies[1] && !both_refuse && !leaves_database {
                 differences
                     .push(format!("{command:?}: {}, but Valkey: {}", replies[0], replies[1]));
             }
