@@ -136,7 +136,7 @@ impl Forwarder {
     pub fn route(self: &Arc<Self>, now: impl FnOnce() -> Duration, batch: Box<Batch>) -> Forwarded {
         match self.directory() {
             None => Forwarded::Own(batch),
-            Some(directory) => self.route_on_shards(now, &directory, batch),
+            Some(directory) => self.route_on_shards(now, directory, batch),
         }
     }
 
@@ -144,13 +144,13 @@ impl Forwarder {
     fn route_on_shards(
         self: &Arc<Self>,
         now: impl FnOnce() -> Duration,
-        directory: &Directory,
+        directory: Arc<Directory>,
         mut batch: Box<Batch>,
     ) -> Forwarded {
         if directory.is_spread() {
-            scripts::supply_sources(&self.scripts, directory, &mut batch);
+            scripts::supply_sources(&self.scripts, &directory, &mut batch);
         }
-        let step = plan(directory, &batch.requests);
+        let step = plan(&directory, &batch.requests);
 
         // A follow-up can be logged after its predecessor only by the same leader.
         let own = directory.own();
@@ -159,12 +159,12 @@ impl Forwarder {
             return Forwarded::Returned;
         }
         let Step::One { shard, version, end } = step else {
-            return Forwarded::Task(Task::new(Arc::clone(self), batch));
+            return Forwarded::Task(Task::new(Arc::clone(self), batch, (directory, step)));
         };
         let may_have_run_elsewhere =
-            batch.ids.session != 0 && !self.former_owners(now(), directory).is_empty();
+            batch.ids.session != 0 && !self.former_owners(now(), &directory).is_empty();
         if version != 0 && (!batch.is_resubmitted || may_have_run_elsewhere) {
-            return Forwarded::Task(Task::new(Arc::clone(self), batch));
+            return Forwarded::Task(Task::new(Arc::clone(self), batch, (directory, step)));
         }
         if let requests @ 1.. = batch.requests.len() - end {
             batch.defer(DeferredCount { requests, keys: 0 });

@@ -26,8 +26,10 @@ use super::Shards;
 use super::plan::{Route, route};
 use super::task::{Ending, Running, all};
 
+/// The number of runs that a part has room for at first.
+const EXPECTED_RUNS: usize = 16;
+
 /// The requests of a batch that go to one shard.
-#[derive(Default)]
 struct Part {
     version: u64,
     /// The runs, as positions in the batch.
@@ -88,10 +90,15 @@ impl<S: Shards> Running<'_, S> {
         self.keep_first(end);
         let failure =
             Attempt::with_ids(self.batch.ids).abandon(outage.unwrap_or(Refusal::NoLeader));
+        let text_bytes = answers.iter().flatten().map(|replies| replies.text.len()).sum();
         for position in 0..end {
             match answers.get_mut(position).and_then(Option::take) {
                 Some(replies) => self.batch.relay_direct(replies),
                 None => self.batch.fail(position..position + 1, failure),
+            }
+            // The first replies have become the batch's buffer.
+            if position == 0 {
+                self.batch.out.text.reserve(text_bytes);
             }
         }
         Ending::Answered
@@ -112,7 +119,8 @@ impl<S: Shards> Running<'_, S> {
                 Route::Several(_) => None,
             };
             let Some((shard, version)) = previous else { continue };
-            let part = parts.entry(shard).or_default();
+            let runs = || Vec::with_capacity(answers.len().div_ceil(2).min(EXPECTED_RUNS));
+            let part = parts.entry(shard).or_insert_with(|| Part { version, runs: runs() });
             part.version = part.version.max(version);
             match part.runs.last_mut().filter(|run| run.end == position) {
                 Some(run) => run.end += 1,
@@ -128,7 +136,9 @@ impl<S: Shards> Running<'_, S> {
     }
 
     fn send_part(&self, shard: ShardId, part: &Part) -> frontend::FinishedFuture {
-        let mut requests = self.batch.requests[part.runs[0].clone()].to_vec();
+        let last = &part.runs[part.runs.len() - 1];
+        let mut requests = Vec::with_capacity(last.end - part.runs[0].start);
+        requests.extend_from_slice(&self.batch.requests[part.runs[0].clone()]);
         for [before, run] in part.runs.array_windows() {
             let placeholder = Request::Replied(self.forwarder.placeholder.clone());
             requests.resize(requests.len() + self.placeholders(before, run), placeholder);
@@ -148,7 +158,7 @@ impl<S: Shards> Running<'_, S> {
         let FinishedBatch { requests, mut out, .. } = finished;
         let placeholder = &self.forwarder.placeholder[..];
         let (total, finder) = (out.len(), memmem::Finder::new(placeholder));
-        let mut offsets = Vec::new();
+        let mut offsets = Vec::with_capacity(requests.len());
         let mut start = 0;
         for chunk in out.parts() {
             offsets.extend(finder.find_iter(chunk).map(|at| start + at));

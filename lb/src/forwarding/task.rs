@@ -26,6 +26,8 @@ const MAX_DELAY: Duration = Duration::from_millis(16);
 pub struct Task {
     forwarder: Arc<Forwarder>,
     batch: Box<Batch>,
+    /// The step, and the directory by which it was planned.
+    planned: (Arc<Directory>, Step),
 }
 
 /// A running [`Task`].
@@ -61,23 +63,28 @@ pub(super) enum Answer {
 }
 
 impl Task {
-    pub(super) fn new(forwarder: Arc<Forwarder>, batch: Box<Batch>) -> Self {
-        Task { forwarder, batch }
+    pub(super) fn new(
+        forwarder: Arc<Forwarder>,
+        batch: Box<Batch>,
+        planned: (Arc<Directory>, Step),
+    ) -> Self {
+        Task { forwarder, batch, planned }
     }
 
     /// Carries out the step, and finishes the batch.
     pub async fn run(self, shards: &impl Shards) {
-        let Task { forwarder, batch } = self;
+        let Task { forwarder, batch, planned: (directory, step) } = self;
         // A follow-up must not wait, because it would fall behind the state that it follows.
-        let Some(directory) = forwarder.directory().filter(|_| batch.follows.is_none()) else {
+        if batch.follows.is_some() {
             return batch.defer_all();
-        };
+        }
         let deadline = shards.now() + batch.time_left().max(batch.min_time_limit());
         let (delay, waits, footprints) = (MIN_DELAY, WaitTimes::default(), Vec::new());
         let mut task =
             Running { forwarder, shards, batch, directory, deadline, delay, waits, footprints };
+        let mut planned = Some(step);
         loop {
-            match task.attempt().await {
+            match task.attempt(planned.take()).await {
                 Ending::Answered => break,
                 Ending::Dropped => return,
                 Ending::GivenBack if task.wait(false).await => {}
@@ -93,14 +100,17 @@ impl Task {
 }
 
 impl<S: Shards> Running<'_, S> {
-    async fn attempt(&mut self) -> Ending {
+    async fn attempt(&mut self, mut planned: Option<Step>) -> Ending {
         self.footprints.clear();
         match self.batch.requests.iter().position(|request| self.may_have_run_in_parts(request)) {
             Some(0) => return self.refuse(Refusal::SessionOver),
-            Some(position) => self.keep_first(position),
+            Some(position) => {
+                self.keep_first(position);
+                planned = None;
+            }
             None => {}
         }
-        let step = plan(&self.directory, &self.batch.requests);
+        let step = planned.unwrap_or_else(|| plan(&self.directory, &self.batch.requests));
         let (end, owner) = match step {
             Step::Wait => return Ending::GivenBack,
             Step::Several(spanning) => return self.span(spanning).await,
