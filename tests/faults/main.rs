@@ -63,6 +63,7 @@ mod relays;
 mod repair;
 mod rivals;
 mod routing;
+mod shard_links;
 mod slow;
 mod slow_network;
 mod snapshots;

@@ -68,7 +68,7 @@ pub use base::auth::cluster_key::ClusterKey;
 pub use endpoint::Endpoint;
 pub use error::{ConnectError, SendError};
 pub use lanes::Lane;
-pub use link::{Link, MAX_DATAGRAM_BYTES, PathStats};
+pub use link::{Link, MAX_DATAGRAM_BYTES, PathStats, Traffic};
 pub use read::Receive;
 pub use saves::request_save;
 pub use settings::{KEEP_ALIVE_INTERVAL, LINK_IDLE_TIMEOUT};

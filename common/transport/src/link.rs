@@ -53,6 +53,15 @@ pub struct PathStats {
     pub lost: u64,
 }
 
+/// The UDP datagrams of a link, including acknowledgements and keep-alive packets.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Traffic {
+    /// The number sent to the peer.
+    pub sent: u64,
+    /// The number received from the peer.
+    pub received: u64,
+}
+
 /// An authenticated connection to a peer. It is cheap to clone.
 ///
 /// A started link stays open until either side closes it. A link that was never started is closed
@@ -255,6 +264,13 @@ impl Link {
     pub fn bytes_sent(&self) -> u64 {
         let stats = self.0.0.connection.stats();
         stats.udp_tx.bytes.saturating_sub(stats.path.lost_bytes)
+    }
+
+    /// Returns how many UDP datagrams have been sent and received on this link.
+    #[must_use]
+    pub fn traffic(&self) -> Traffic {
+        let stats = self.0.0.connection.stats();
+        Traffic { sent: stats.udp_tx.datagrams, received: stats.udp_rx.datagrams }
     }
 
     /// Returns the measurements of the network path to the peer.

@@ -9,10 +9,7 @@ _, mode, host, port = ARGV
 $stdout.sync = true
 options = { url: "#{ENV['CA'] ? 'rediss' : 'redis'}://#{ENV['LOGIN']&.+('@')}#{host}:#{port}" }
 options[:ssl_params] = { ca_file: ENV['CA'] } if ENV['CA']
-# A failover can take longer than the default timeout of 1 s. The cache then reports a miss, which a
-# round cannot tell from a lost write.
-is_default = ENV['SETTINGS'] == 'default' && mode != 'rounds'
-options.update(read_timeout: 5, write_timeout: 5, reconnect_attempts: 0) unless is_default
+options.update(read_timeout: 5, write_timeout: 5, reconnect_attempts: 0) if ENV['SETTINGS'] != 'default'
 # By default, the cache hides errors.
 options[:error_handler] = ->(exception:, **) { abort exception.message } if %w[session rounds].include?(mode)
 

@@ -116,6 +116,12 @@ impl ShardRouters {
         locked(&self.0).routers.values().all(|router| locked(router).waiting() == (0, 0))
     }
 
+    /// Returns the number of batches in flight to `shard`, or `None` if none was ever forwarded.
+    pub(super) fn waiting_for(&self, shard: ShardId) -> Option<usize> {
+        let router = locked(&self.0).routers.get(&shard).cloned()?;
+        Some(locked(&router).waiting().0)
+    }
+
     /// See [`Router::handle_tick`].
     pub(super) fn tick(&self, port: &ClientPort) {
         self.with_each_router(port, Router::handle_tick);

@@ -22,6 +22,7 @@ mod courier;
 mod dashboard;
 mod forwarded;
 mod local;
+mod silence;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -328,12 +329,23 @@ impl Service for Route {
 /// Keeps `route` linked to some load balancer of its shard.
 async fn keep_linked(route: Arc<Route>, port: Arc<ClientPort>, endpoint: Endpoint) {
     let mut unlinked_at = Instant::now();
+    let mut last_linked = None;
     for round in 0..=usize::MAX {
-        let (addresses, names) = locked(&port.balancer).shard_addresses(route.shard);
+        let (mut addresses, names) = locked(&port.balancer).shard_addresses(route.shard);
+        // The host of the previous link has probably failed, so it comes last.
+        let lost = addresses.iter().position(|address| Some(*address) == last_linked);
+        addresses.rotate_left(lost.map_or(0, |index| index + 1));
+        last_linked = None;
         for (index, address) in addresses.iter().enumerate() {
             // Only one host of each round gets extra time, so that a round over dead hosts is short.
             let may_be_busy = index == round % addresses.len();
-            run_link(&route, &port, &endpoint, *address, may_be_busy, &mut unlinked_at).await;
+            if run_link(&route, &port, &endpoint, *address, may_be_busy, &mut unlinked_at).await {
+                last_linked = Some(*address);
+                break;
+            }
+        }
+        if last_linked.is_some() {
+            continue;
         }
         for name in names {
             let found = tokio::net::lookup_host(name).await.into_iter().flatten();
@@ -346,7 +358,7 @@ async fn keep_linked(route: Arc<Route>, port: Arc<ClientPort>, endpoint: Endpoin
 }
 
 /// Dials the load balancer at `at`, and sends it periodic greetings until the link closes or times
-/// out. Once the peer has replied, `route` sends its requests over this link.
+/// out. Once the peer has replied, `route` sends its requests over this link. Returns whether it did.
 ///
 /// `unlinked_at` is the time since which `route` has had no link. It determines the backoff, and is
 /// updated when a link that was in use ends. If `may_be_busy` is set and that time is long, the host
@@ -358,7 +370,7 @@ async fn run_link(
     at: SocketAddr,
     may_be_busy: bool,
     unlinked_at: &mut Instant,
-) {
+) -> bool {
     let unlinked_for = unlinked_at.elapsed();
     let is_patient = may_be_busy && unlinked_for >= BUSY_PEER_TIMEOUT;
     let dialed = if unlinked_for < FAST_DIAL_PERIOD {
@@ -372,8 +384,14 @@ async fn run_link(
         Ok((link, hello)) if matches!(hello.from, Party::LoadBalancer { .. }) => {
             (link, hello.versions.newest)
         }
-        Ok((link, _)) => return link.close("the peer is not a load balancer"),
-        Err(error) => return tracing::debug!(route.shard, %error, "cannot reach another shard"),
+        Ok((link, _)) => {
+            link.close("the peer is not a load balancer");
+            return false;
+        }
+        Err(error) => {
+            tracing::debug!(route.shard, %error, "cannot reach another shard");
+            return false;
+        }
     };
     let opened_at = Instant::now();
     let outgoing = OutgoingLink {
@@ -388,6 +406,10 @@ async fn run_link(
     };
     let outgoing = Arc::new(outgoing);
     link.start(outgoing.clone());
+    let watched = outgoing.clone();
+    let _watch = AbortOnDropHandle::new(tokio::spawn(async move {
+        silence::leave_if_silent(&watched.port, watched.route.shard, &watched.link).await;
+    }));
     let reason = loop {
         greet(&locked(&port.balancer), &link, route.shard);
         if let Ok(reason) = timeout(GREETING_INTERVAL, link.closed()).await {
@@ -402,13 +424,15 @@ async fn run_link(
             link.close("the peer does not reply to greetings");
         }
     };
-    let was_in_use = locked(&route.current).take();
-    if was_in_use.is_some() {
+    let active = locked(&route.current).take();
+    let was_in_use = active.is_some();
+    if was_in_use {
         *unlinked_at = Instant::now();
         tracing::info!(route.shard, %at, reason, "lost the link to another shard");
     }
-    drop(was_in_use);
+    drop(active);
     sleep(REDIAL_DELAY).await;
+    was_in_use
 }
 
 /// A link that this load balancer has opened to another shard.
