@@ -75,7 +75,7 @@ spec:
           labelSelector: {matchLabels: {app: store-lb}}
       containers:
         - name: store
-          image: store:1.1.0
+          image: store:2.0.0
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
@@ -151,7 +151,7 @@ spec:
           labelSelector: {matchLabels: {app: store}}
       containers:
         - name: store
-          image: store:1.1.0
+          image: store:2.0.0
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}

@@ -1,7 +1,7 @@
 //! The screen layout of `store status --watch`.
 //!
 //! ```text
-//! Cluster b4b5..., leader srv-2 (pid 5679, term 1), version 1.1.0
+//! Cluster b4b5..., leader srv-2 (pid 5679, term 1), version 2.0.0
 //! lb-1 at 127.0.0.1:5002 (pid 5672, up 16 s), dashboard http://127.0.0.1:5080
 //!
 //! reads/s      17988  ▁▂▄▆▇█▇▇    one bar per second, the newest on the right
