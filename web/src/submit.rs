@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// busy, as when a starting server reads its disk.
 const REPLY_MARGIN: Duration = Duration::from_millis(500);
 
-/// The pause before a batch is submitted again of which nothing was executed.
+/// The pause before resubmitting a batch that was given back without any request executed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Sends `requests` to `service`, and returns their replies one after another, or `None` if any of

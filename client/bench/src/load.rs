@@ -4,7 +4,7 @@
 //! connections share the same buffers, which therefore stay in the CPU cache. A connection buffers
 //! bytes of its own only after a partial read or write.
 //!
-//! `bench/mod.rs` creates a [`Load`] for the prefill, for the measurement and for each round of the
+//! `lib.rs` creates a [`Load`] for the prefill, for the measurement and for each round of the
 //! cleanup. Each connection sends a batch of requests and waits for all of their replies before it
 //! sends the next batch.
 

@@ -134,7 +134,8 @@ impl Balancer {
         self.roles(self.serves_cluster_clients())
     }
 
-    /// Returns the master and its replicas. Only sentinels count, unless it `includes_all`.
+    /// Returns the master and its replicas. Only load balancers that are sentinels count, unless
+    /// `includes_all` is set.
     ///
     /// Only Sentinel clients can be made to wait for a master. Redis Cluster clients give up
     /// quickly, so while there is no master they are given the load balancer that the leader will

@@ -72,7 +72,8 @@ impl Balancer {
         true
     }
 
-    /// Returns the latest report of the shard `id`, if requests may be forwarded by it.
+    /// Returns the latest report of the shard `id`, if the directory may be based on it. That
+    /// excludes a replaced or suspended cluster, and a shard that does not forward yet.
     fn usable_report(&self, layout: &Layout, id: ShardId) -> Option<&ShardReport> {
         let (_, report) = self.shard_reports().get(&id)?;
         let is_current = layout.member(id).is_some_and(|it| it.claim() <= report.member.claim());

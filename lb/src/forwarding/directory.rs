@@ -13,7 +13,7 @@ pub struct DirectoryEntry {
     pub version: u64,
     /// The slots that this version of the layout grants to the shard.
     pub grants: Vec<Grant>,
-    /// Whether the shard is known to have a leader.
+    /// Whether the shard is known to have a leader, and this load balancer has a link to it.
     pub is_serving: bool,
     /// When the shard last gave away or received slots, in Unix milliseconds, or 0.
     pub moved_at_ms: u64,

@@ -15,7 +15,9 @@
 //! The forwarder carries out one *step* of a batch, and leaves the remaining requests to the
 //! connection, which submits them as the next batch. The usual step is a run of requests for one
 //! shard, for which the client's own batch is passed on. Every other step runs as a [`Task`], which
-//! sends *parts* of the batch and combines their replies.
+//! sends *parts* of the batch and combines their replies. A step for one shard needs a task too if
+//! its origin would not [resubmit](Batch::is_resubmitted) a batch that is given back, or if a
+//! former owner of its slots may already have applied its writes.
 //!
 //! | module | contents |
 //! | --- | --- |

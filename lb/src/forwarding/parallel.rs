@@ -26,7 +26,7 @@ use super::Shards;
 use super::plan::{Route, route};
 use super::task::{Ending, Running, all};
 
-/// The number of runs that a part has room for at first.
+/// The maximum number of runs for which a new part reserves capacity.
 const EXPECTED_RUNS: usize = 16;
 
 /// The requests of a batch that go to one shard.
@@ -96,7 +96,7 @@ impl<S: Shards> Running<'_, S> {
                 Some(replies) => self.batch.relay_direct(replies),
                 None => self.batch.fail(position..position + 1, failure),
             }
-            // The first replies have become the batch's buffer.
+            // Reserve only now, because the first `relay_direct` replaces the batch's empty buffer.
             if position == 0 {
                 self.batch.out.text.reserve(text_bytes);
             }

@@ -100,6 +100,8 @@ impl Task {
 }
 
 impl<S: Shards> Running<'_, S> {
+    /// Makes one attempt at the step. `planned` is the result of [`plan`] for the current directory
+    /// and requests, if that is already known.
     async fn attempt(&mut self, mut planned: Option<Step>) -> Ending {
         self.footprints.clear();
         match self.batch.requests.iter().position(|request| self.may_have_run_in_parts(request)) {

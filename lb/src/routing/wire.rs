@@ -39,7 +39,8 @@ pub trait Wire {
     /// frames. The server executes only one of the two copies.
     fn repeat(&self, _frame: &[u8]) {}
 
-    /// Hands the slice to the server if it runs in this process, and returns whether it does. The reply is delivered to
+    /// Hands the job's slice to the server if that runs in this process. Returns `false` if the
+    /// slice must be sent as a frame instead. The reply is delivered to
     /// [`Router::handle_direct_reply`](super::Router::handle_direct_reply).
     fn send_directly(&self, _number: u64, _: WriteIds, _: &Job) -> bool {
         false

@@ -139,9 +139,9 @@ impl Cluster {
         Cluster { pool: Arc::new(self.pool.another(options)), is_pinned: self.is_pinned }
     }
 
-    /// Returns a client whose transactions are *pinned* to the shard that it is connected to, which
-    /// must be one. They may combine any keys of that shard, fail with `MOVED` for other keys, and
-    /// cover only that shard if they have no keys. Other requests are still forwarded.
+    /// Returns a client whose transactions are *pinned* to the cluster that it is connected to,
+    /// which must be a shard. They may combine any keys of that shard, fail with `MOVED` for other
+    /// keys, and cover only that shard if they have no keys. Other requests are still forwarded.
     #[doc(hidden)]
     #[must_use]
     pub fn pinned(&self) -> Self {

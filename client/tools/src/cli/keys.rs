@@ -44,7 +44,8 @@ impl<'a> Keys<'a> {
     async fn page(&mut self) -> Result<Vec<(Vec<u8>, ItemType)>, Error> {
         let cluster = &self.cluster;
         let after = self.after.take();
-        // A load balancer merges the ordered listings of all shards, so one shard has to be scanned.
+        // An ordered listing always covers all shards, because the load balancer merges their
+        // pages. To list a single shard, scan it and sort its keys here.
         if cluster.is_pinned() {
             self.has_ended = true;
             return keys_of_shard(cluster, self.db, self.prefix).await;

@@ -117,6 +117,7 @@ impl ShardRouters {
     }
 
     /// Returns the number of batches in flight to `shard`, or `None` if none was ever forwarded.
+    /// This includes the polls of blocked clients, but not the batches that are parked.
     pub(super) fn waiting_for(&self, shard: ShardId) -> Option<usize> {
         let router = locked(&self.0).routers.get(&shard).cloned()?;
         Some(locked(&router).waiting().0)

@@ -358,11 +358,12 @@ async fn keep_linked(route: Arc<Route>, port: Arc<ClientPort>, endpoint: Endpoin
 }
 
 /// Dials the load balancer at `at`, and sends it periodic greetings until the link closes or times
-/// out. Once the peer has replied, `route` sends its requests over this link. Returns whether it did.
+/// out, or the peer falls [silent](silence). Once the peer has replied, `route` sends its requests
+/// over this link. Returns whether the link was in use in that way.
 ///
 /// `unlinked_at` is the time since which `route` has had no link. It determines the backoff, and is
-/// updated when a link that was in use ends. If `may_be_busy` is set and that time is long, the host
-/// gets [`BUSY_PEER_TIMEOUT`] to reply.
+/// updated when a link that was in use ends. If `may_be_busy` is set and that time is long, the
+/// host gets [`BUSY_PEER_TIMEOUT`] to reply.
 async fn run_link(
     route: &Arc<Route>,
     port: &Arc<ClientPort>,

@@ -1,8 +1,10 @@
-//! Leaves a link whose host has stopped answering, if the shard has another host.
+//! Closes a link whose host has stopped replying, if another address of the shard is known. The
+//! host at that address may be down too.
 //!
-//! QUIC closes such a link only after a second, and by then clients such as Rails's cache have timed
-//! out. Leaving a host that was merely slow is safe, because the batches in flight are repeated
-//! under the same ids. It costs a handshake, so only a link with waiting requests is left.
+//! QUIC closes such a link only after a second, and by then clients such as Rails's cache have
+//! timed out. Leaving a host that was merely slow is safe, because the batches in flight are
+//! repeated under the same ids. It costs a handshake, so a link is closed only while forwarded
+//! batches are in flight on it.
 
 use std::time::Duration;
 
@@ -17,14 +19,17 @@ use crate::runtime::client_port::ClientPort;
 /// The interval between two checks of a link that carries forwarded requests.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long a host may be silent, in addition to three round trips.
+/// How long a host may be silent, in addition to three round trips. The sum is rounded up to a
+/// multiple of [`CHECK_INTERVAL`] and counts from the check that saw the last datagram, so a link
+/// with a short round trip is closed after 400 to 500 ms of silence.
 const MAX_SILENCE: Duration = Duration::from_millis(300);
 
 /// A live host of a quiet link may leave this many datagrams unanswered: an acknowledgement, and a
 /// keep-alive packet that is still on its way.
 const MAX_UNANSWERED: u64 = 2;
 
-/// Closes `link`, which leads to `shard`, once its host is silent.
+/// Closes `link`, which leads to `shard`, once its host is silent. The checks begin only after a
+/// request has been forwarded to that shard.
 pub(super) async fn leave_if_silent(port: &ClientPort, shard: ShardId, link: &Link) {
     while port.shard_routers.waiting_for(shard).is_none() {
         sleep(GREETING_INTERVAL).await;

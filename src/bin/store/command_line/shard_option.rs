@@ -12,7 +12,7 @@ use model::shards::ShardId;
 
 use super::{ClusterArgs, DataDirArgs, Invocation};
 
-/// The id of the argument. `backup` and `migrate` define a `--shard` of their own.
+/// The id of the argument. `backup`, `restore` and `migrate` define a `--shard` of their own.
 const ID: &str = "one-shard";
 
 /// Adds `--shard` to `command` if it takes that option.

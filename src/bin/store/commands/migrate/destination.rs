@@ -38,7 +38,8 @@ pub(super) fn all(args: &MigrateArgs) -> CommandResult<Vec<Destination>> {
     let options = Options { deadline: DEADLINE, access: access::access(), ..Options::default() };
 
     // A user with restricted permissions may be unable to read the status, so treat a failure as an
-    // unsharded cluster. If the cluster is in fact a shard, it forwards the keys of other shards.
+    // unsharded cluster. If the cluster is in fact a shard, the copy is refused if the user can
+    // read its layout. Otherwise the shard forwards the keys of the others.
     let shards = cluster.status().map_or_default(|status| status.shards);
     if shards.is_empty() {
         return Ok(vec![Destination { client: client::Cluster::new(lbs, options), shard: None }]);
