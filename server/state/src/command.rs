@@ -109,8 +109,8 @@ pub enum Action<'a> {
     /// Evicts the items that the leader has chosen, to free memory. See
     /// `keystore/dataset/eviction`.
     Evict {
-        /// The leader's applied index when it chose the keys. An item stored by a later entry is
-        /// not evicted.
+        /// The last entry that the leader had executed when it chose the keys. An item stored by a
+        /// later entry is not evicted.
         up_to: u64,
         /// The keys to evict, packed with [`pack_any_key`](model::operation::pack_any_key).
         keys: &'a [u8],
@@ -141,8 +141,8 @@ pub enum Action<'a> {
 pub struct Part<'a> {
     /// The zero-based position of this part in its series.
     pub number: u32,
-    /// Whether this part ends the series. The request id, the flushes and the guard (the check that
-    /// the state is as the leader predicted) are taken from the last part only.
+    /// Whether this part ends the series. The request id, the flushes and the
+    /// [guard](Effects::guard) are taken from the last part only.
     pub is_last: bool,
     /// Either encoded effects, which hold some of the changes and a piece of the reply, or a
     /// [`Fragment`].
@@ -546,7 +546,8 @@ fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandEr
 }
 
 /// Several transactions of a batch that share one entry, with a single stamp, id and guard.
-/// The *guard* is the check that the state is as the leader predicted when it ran them.
+/// The *guard* is the leader's hash of the writes that it had skipped when it ran them. A server
+/// whose own hash differs does not apply them (see `keystore/machine/apply.rs`).
 ///
 /// ```text
 /// bundle       has_guard:u8 [guard:u64] transaction, at least one

@@ -30,8 +30,8 @@ use crate::log_file::{LogEnd, REJOIN_ADVICE};
 const IDENTITY: &str = "identity";
 const COPY: &str = "identity.copy";
 
-/// The version of the identity file's format. The versions up to [`CONVERTED`] are reserved for
-/// converted directories.
+/// The version of the identity file's format. Versions 2 to [`CONVERTED`] are reserved for
+/// directories that were created in format 0.
 const FORMAT: u32 = 1;
 
 /// The persistent identity of the server that owns a data directory.

@@ -1,8 +1,9 @@
 //! The differences between the checkpoints of old formats and current ones.
 //!
 //! A checkpoint has the format of its last entry, so a server that replays an old log still writes
-//! formats 1 to 7. Their position blocks lack some of the counters that follow `id`: `offset_ms`
-//! exists from format 2 on, `skips` from 3, and `writes` from 7. Formats 1 and 2 have no history.
+//! formats 1 to 7. Before format 7, the position block lacks some of the counters that follow `id`:
+//! `offset_ms` exists from format 2 on, `skips` from 3, and `writes` from 7. Formats 1 and 2 have
+//! no history.
 //!
 //! Format 0 is only read, and its blocks are converted to those of format 1. The header, the block
 //! framing and the footer are the same in both.

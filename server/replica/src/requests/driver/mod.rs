@@ -58,7 +58,8 @@ pub struct Driver {
     output: Output<Payload>,
     /// The background work that the keystore did in the last turn.
     last_work: Work,
-    /// Whether the last turn had no budget left to execute the entries that writes wait for.
+    /// Whether writes wait for work that the last turn had to postpone: executing entries ahead of
+    /// their commit, or the next step of the clock.
     continues_ahead: bool,
     /// When `handle_tick` last ran.
     ticked_at: raft::Time,

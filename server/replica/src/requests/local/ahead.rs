@@ -12,7 +12,8 @@ const WANTED_FOR_US: Time = 2_000_000;
 /// A leader's state for running ahead of the commit index.
 #[derive(Default)]
 pub(crate) struct RunAhead {
-    /// The term in which batches have been answered from uncommitted entries, if any.
+    /// The term in which this server last tried to run ahead. `None` once it has been deposed and
+    /// has undone its uncommitted entries.
     pub(crate) term: Option<Term>,
     /// The applied index at which commits stalled while reads were waiting. No entry is executed
     /// ahead until another one is applied.
@@ -20,7 +21,8 @@ pub(crate) struct RunAhead {
     /// Whether the next entry cannot be executed ahead in this turn, so that trying again is
     /// pointless.
     pub(crate) is_blocked: bool,
-    /// Whether the last attempt stopped only because the turn's budget was spent.
+    /// Whether another turn must follow at once, because this turn's budget is spent or the clock
+    /// is being advanced in steps.
     pub(crate) needs_next_turn: bool,
     /// See [`LocalState::is_state_wanted`].
     wanted_until: Time,

@@ -127,7 +127,8 @@ impl Admission {
     }
 
     /// Returns whether there is space for a write in addition to the `earlier` bytes that its batch
-    /// adds before it, possibly on credit. Deleted items are swept first, while the turn's budget lasts.
+    /// adds before it. The space may be granted on credit. Deleted items are swept first, while the
+    /// turn's budget lasts.
     fn make_space(&mut self, keystore: &mut Keystore, need: MemoryNeed<'_>, earlier: i64) -> bool {
         let KeystoreLimits { memory_bytes: Some(limit), policy, .. } = keystore.limits() else {
             return true;

@@ -5,7 +5,7 @@
 //!
 //! - flushes, prefix deletes, swaps of databases, and changes of settings, of the format or of the
 //!   clock's offset
-//! - the parts of a series, and integrity checks
+//! - the parts of a series, integrity checks, resignations, and writes from a format 0 log
 //! - the commands of an embedding program, whose state machine cannot undo them
 //! - an advance of the clock that triggers a delayed flush, or that expires more items than one
 //!   turn can report

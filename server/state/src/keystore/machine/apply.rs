@@ -286,7 +286,7 @@ impl Keystore {
             return Applied::Done(Outcome::NonNumeric);
         }
 
-        // A stored item records the applied index, so substitute format 0's index for this write.
+        // A stored item records its entry's index, so substitute format 0's index for this write.
         let applied = std::mem::replace(&mut self.data.keyspace.position.applied, ITEM_INDEX);
         let result = self.execute(stamp, operation, hash);
         self.data.keyspace.position.applied = applied;

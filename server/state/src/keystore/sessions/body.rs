@@ -97,8 +97,8 @@ impl Eq for Body {}
 //
 // The session keeps a shared pointer to the item. Checkpoints and digests use the full reply.
 //
-// **Invariant.** A transaction with such a reply contains no flush, and its log entry has a guard:
-// a check that the state is the one that the leader predicted. Just before the transaction is
+// **Invariant.** A transaction with such a reply contains no flush, and its log entry has a guard,
+// so it is applied only to the state on which the leader ran it. Just before the transaction is
 // applied, the key therefore holds exactly the string that the leader omitted.
 
 /// The first byte of a reply with a reference. No ordinary reply begins with either code.

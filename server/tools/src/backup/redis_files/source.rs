@@ -1,4 +1,4 @@
-//! Identifies and copies a Redis snapshot or AOF on disk.
+//! Identifies a Redis snapshot or AOF on disk, and names the copies that `copies.rs` keeps of it.
 
 use std::io::{BufReader, Read as _};
 use std::path::{Path, PathBuf};

@@ -250,7 +250,7 @@ impl Eviction {
     }
 
     /// Returns whether the policy covers all keys of its databases, and the protected databases use
-    /// less than nine tenths of the memory limit.
+    /// at most nine tenths of the memory limit.
     pub(crate) fn can_always_evict(&self, keyspace: &Keyspace) -> bool {
         let KeystoreLimits { memory_bytes: Some(limit), policy, .. } = self.limits else {
             return false;
