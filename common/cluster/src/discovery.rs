@@ -31,8 +31,8 @@ impl ServerList {
         ServerList { version, servers: voters.map(|member| member.info.client).collect() }
     }
 
-    /// Returns the list for a shard, or `None` if the cluster is not one. A shard lists its load
-    /// balancers, because its servers have only some of the keys.
+    /// Returns the list for a shard, or `None` unless the cluster is a shard that forwards
+    /// requests. A shard lists its load balancers, because its servers have only some of the keys.
     pub fn of_shard(settings: &model::settings::ClusterSettings) -> Option<Self> {
         let layout = settings.joined_layout().filter(|layout| layout.forwards())?;
         let mut servers = Vec::from_iter(layout.own_member().hosts.iter().map(|host| host.client));

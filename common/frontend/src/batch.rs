@@ -76,8 +76,8 @@ pub struct Batch {
     /// chosen this batch's shard, or 0. If the shard has another layout, it executes nothing and
     /// [gives the batch back](Batch::defer_all).
     pub layout_version: u64,
-    /// Whether the origin submits the batch again at once if it is given back. A connection does,
-    /// but clears this flag then, so that it does not keep doing so in a busy loop.
+    /// Whether the origin submits the batch again at once if it is given back. A connection does
+    /// not set this for a batch that has already been given back, which prevents a busy loop.
     pub is_resubmitted: bool,
     /// The refusals with which requests were last [failed](Batch::fail), and the number of reads and
     /// writes that got them.

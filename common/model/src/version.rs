@@ -6,8 +6,8 @@
 //! assumed to support only [`OLDEST_PEER`]. Most constants in this file are *gates*. A gate names
 //! a feature that must wait until the previous release has left the cluster.
 //!
-//! Stored data of every format must still open, but only three modules know the formats before
-//! [`OLDEST_PEER`]:
+//! Stored data of every format must still open, but support for the formats before [`OLDEST_PEER`]
+//! belongs in three modules:
 //!
 //! | Module | Contents |
 //! | --- | --- |

@@ -22,7 +22,7 @@ pub enum FinalSave {
 /// A client's `SHUTDOWN`.
 #[derive(Debug)]
 pub struct Request {
-    /// The client's choice.
+    /// Whether the client wants a final save.
     pub save: FinalSave,
     /// The client's socket, if it is still open.
     pub connection: Option<TcpStream>,

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 const SEGMENT_BYTES: u64 = 16 << 20;
 
 /// The resource limits, certificate expiry times and waiting clients of a server or load balancer.
-/// Earlier releases do not report these.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Vitals {

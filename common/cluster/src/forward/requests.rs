@@ -47,7 +47,8 @@
 //! | `bits` | 0 | The transaction's scope is read-only. |
 //! | `bits` | 1 | The transaction gets a log entry. |
 //! | `bits` | 2 | The transaction needs long work, and is not validated again. |
-//! | `bits` | 3-6 | With bit 2, its [`Requirements`]: `state`, `interpreter`, `any_key`, `standalone`. |
+//! | `bits` | 3 | Always set together with bit 2. Only release 1.1.0 reads it. |
+//! | `bits` | 4-6 | With bit 2, its [`Requirements`]: `interpreter`, `any_key`, `standalone`. |
 //! | `bits` | 7 | A delivery tag is present. |
 
 use std::sync::Arc;

@@ -58,7 +58,8 @@ pub(super) const NO_SCRIPT: Flags = 1 << 4;
 /// See [`Spec::is_internal`].
 pub(super) const INTERNAL: Flags = 1 << 5;
 /// See [`Spec::needs_leader`]. Combine it with [`ANY_KEY`], because `Transaction::needs_leader`
-/// looks for this flag only in transactions that may access any key.
+/// looks for this flag only in transactions that may access any key. Otherwise, that method must
+/// list the command by name.
 pub(super) const AT_LEADER: Flags = 1 << 40;
 /// See [`Spec::is_standalone`].
 pub(super) const STANDALONE: Flags = 1 << 7;

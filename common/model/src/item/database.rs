@@ -19,7 +19,7 @@ pub type Db = u16;
 /// database 0.
 pub const DATABASES: Db = 256;
 
-/// The first *high* database.
+/// The first *high* database. The ordinals of the high databases follow those of the internal ones.
 pub const FIRST_HIGH_DB: u8 = 16;
 
 /// The internal database of loaded scripts. Each script is stored as a string under its SHA-1.

@@ -1,7 +1,7 @@
 //! The settings of a cluster that is a [shard](crate::shards).
 //!
-//! A shard's [`Layout`] records the shards of its deployment and the hash slots that each one owns.
-//! It is stored as a setting, so it is replicated like any other.
+//! A shard's [`Layout`] records the shards of its deployment and the slots that each one owns. It
+//! is stored as a setting, so it is replicated like any other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};

@@ -229,8 +229,9 @@ impl Layout {
     }
 
     /// Returns the high bits that set this shard's log indexes apart from those of other shards,
-    /// wherever a client's node keeps such an index. They are 0 for the cluster from which the
-    /// deployment has grown. [`shard_of_index`] and [`INDEX_MASK`] take a tagged index apart.
+    /// wherever a client's node keeps such an index. They are 0 for the first generation of shard
+    /// 1, so the indexes of the cluster from which a deployment grows stay valid.
+    /// [`shard_of_index`] and [`INDEX_MASK`] take a tagged index apart.
     pub fn index_tag(&self) -> u64 {
         let generation = self.own_member().generation.saturating_sub(1) % 128;
         if self.forwards() { (generation << 8 | u64::from(self.own - 1)) << 48 } else { 0 }

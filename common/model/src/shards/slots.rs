@@ -84,8 +84,8 @@ impl SlotRange {
     /// The range of all database slots.
     pub const DATABASES: SlotRange = SlotRange { first: SLOTS + 1, last: END - 1 };
 
-    /// Returns the part at `index` of an even division of all slots into `count` parts. For three
-    /// parts, the boundaries match those of `redis-cli --cluster create`.
+    /// Returns the part at `index` of an even division of the hash slots into `count` parts. For
+    /// three parts, the boundaries match those of `redis-cli --cluster create`.
     pub fn even_part(index: usize, count: usize) -> SlotRange {
         // This is `index * SLOTS / count`, rounded to the nearest integer.
         let start = |index: usize| ((2 * index * usize::from(SLOTS) + count) / (2 * count)) as u16;

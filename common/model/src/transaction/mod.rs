@@ -122,7 +122,8 @@ pub struct Requirements {
     pub any_key: bool,
     /// Whether the command must be alone in its transaction. See [`Transaction::is_standalone`].
     pub standalone: bool,
-    /// Whether the transaction is so large that it needs a server that supports [`LONG_WORK`].
+    /// Whether the transaction is so large that a node must avoid iterating over its commands. A
+    /// node that receives it from another node does not validate it again.
     pub long_work: bool,
 }
 

@@ -12,8 +12,9 @@ use crate::settings::ClusterSettings;
 use crate::shards::Stage;
 
 impl Transaction {
-    /// Returns the command if the transaction is nothing more than that. The store's own programs
-    /// send their single commands in the other shapes too.
+    /// Returns the transaction's command if it has the shape `Single`. The store's own programs
+    /// send single commands in the other shapes too, so a transaction with a packed reply also
+    /// counts if it has only one command and no conditions.
     #[inline]
     pub fn lone_command(&self) -> Option<Args<'_>> {
         let parts = self.parts();
@@ -119,8 +120,9 @@ impl Transaction {
         Ok(new)
     }
 
-    /// Returns the transaction with those commands replaced for which `replace` returns others of
-    /// the same kind, or `None` if there are none or the result is too large.
+    /// Returns a copy in which the commands of the `then` branch are replaced with whatever
+    /// `replace` returns for them. A replacement must have the same requirements as the original.
+    /// Returns `None` if no command is replaced, or if the result is too large.
     pub fn with_replaced(
         &self,
         mut replace: impl FnMut(Args<'_>) -> Option<Vec<Vec<u8>>>,

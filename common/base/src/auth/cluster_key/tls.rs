@@ -142,7 +142,7 @@ impl Pin {
         intermediates: &[CertificateDer<'_>],
     ) -> Result<&SubjectPublicKeyInfoDer<'static>, rustls::Error> {
         let found = self.accepted.iter().find(|public| public.as_ref() == presented.as_ref());
-        // This error causes the TLS alert that `quic::tls::is_key_refusal` looks for.
+        // This error causes the TLS alert that `is_key_refusal` in the transport crate looks for.
         let refusal = CertificateError::ApplicationVerificationFailure;
         found.filter(|_| intermediates.is_empty()).ok_or_else(|| refusal.into())
     }

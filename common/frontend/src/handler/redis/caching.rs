@@ -36,9 +36,9 @@ use crate::handler::core::{Core, Delivery};
 use crate::polls::channels::{DropReason, Mail};
 use crate::polls::tracking::{Cache, Fence};
 
-/// How long invalidations may be held back. There are three such cases. A write may have caused the
-/// invalidations, so its reply should come first. A command such as `HELLO` may change the format in
-/// which they must be sent. New settings may change which keys the client may learn of.
+/// How long invalidations may be held back, which happens in three cases. A write may have caused
+/// the invalidations, so its reply should come first. A command such as `HELLO` may change the
+/// format in which they must be sent. New settings may change which keys the client may learn of.
 const MAX_HOLD_TIME: Duration = Duration::from_secs(1);
 
 /// The state of a handler whose client tracks keys.

@@ -392,9 +392,9 @@ impl Cache {
         feeds.iter().any(|feed| feed.is_starting() && feed.caches.is_open_to(mailboxes, self.id))
     }
 
-    /// Returns the *epoch*, a counter that increases whenever the tracker starts following a log.
-    /// Returns `None` if it does not follow the log of its own cluster, in which case the servers
-    /// may be too old to support footprints.
+    /// Returns the *epoch*, a counter that increases whenever the tracker starts following a log,
+    /// or the number of the port's shard changes. Returns `None` if it does not follow the log of
+    /// its own cluster, in which case footprints are of no use and are not requested.
     pub(crate) fn epoch(&self) -> Option<u64> {
         let state = locked(&self.tracker.0);
         state.feeds[0].caches.has_log().then_some(state.epoch)

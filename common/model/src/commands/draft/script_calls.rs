@@ -1,11 +1,11 @@
-//! Records the commands called by a transaction's scripts, for `MONITOR`.
+//! Records the commands called by a transaction's scripts, for `MONITOR` and for the audit of
+//! `store shards spread`.
 //!
 //! Scripts run on the leader, but monitors are attached to the client's node. While that node has a
-//! monitor, it requests the array `[calls, reply]` and unwraps it.
+//! monitor or runs an audit, it requests the array `[calls, reply]` and unwraps it.
 //!
-//! A server of an earlier release is not asked for the calls and returns the plain reply, which
-//! could itself be a two-element array. The calls therefore start with a marker, so that the node
-//! can tell the two cases apart.
+//! The calls start with a marker, by which the node tells this array from a plain reply that also
+//! has two elements.
 //!
 //! After the marker, each call consists of its database number (one byte) and a length-prefixed
 //! block, which contains the call's length-prefixed arguments.
@@ -22,7 +22,7 @@ const MAX_ARGUMENT_BYTES: usize = 1024;
 /// stored in the log.
 const SOFT_LIMIT_BYTES: usize = 16 * 1024;
 
-/// The commands that a transaction's scripts have called, recorded for `MONITOR`.
+/// The commands that a transaction's scripts have called, recorded for `MONITOR` and audits.
 #[derive(Default, Debug)]
 pub struct ScriptCalls {
     encoded: Vec<u8>,

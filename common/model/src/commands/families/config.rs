@@ -32,8 +32,7 @@ const CONFIG: &[Spec] = &[
         .with(NO_SCRIPT | FULL_PERMISSIONS | ADMIN)
         .handled_by(Verb::Configure),
     Spec::connection("config|help", 2, NO_KEY, Verb::Node),
-    // The client's node writes the files. A node of an earlier release forwards the command to the
-    // server instead.
+    // The client's node writes the files, so the rule has nothing to do.
     Spec::read("config|rewrite", 2, NO_KEY, |_, _| Ok(Reply::OK))
         .with(NO_SCRIPT | ADMIN)
         .handled_by(Verb::Node),

@@ -50,8 +50,7 @@ const SECTIONS: [(&str, Section); 9] = [
 
 /// The fields of each section that the server reports as 0, because they describe parts of Redis
 /// that the store does not have: forks, replication backlogs, modules, expiry by sampling, and a
-/// single event loop. The client's node overwrites `client_query_buffer_limit_disconnections`,
-/// unless it runs an earlier release.
+/// single event loop. The client's node overwrites `client_query_buffer_limit_disconnections`.
 const ZERO_FIELDS: [(&str, &str); 4] = [
     (
         "Memory",

@@ -1,5 +1,5 @@
 //! The internal commands that read and change a cluster's [`Layout`], which records the shards of
-//! the deployment and the hash slots that each one owns.
+//! the deployment and the slots that each one owns.
 //!
 //! | command | reply |
 //! | --- | --- |

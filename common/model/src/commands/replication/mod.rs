@@ -2,8 +2,8 @@
 //!
 //! Most commands pass through unchanged, because Redis has already replaced random choices and
 //! scripts with their effects. However, every expiry time is [held](held_ms), and newer command
-//! forms are rewritten to those of format 4 where an equivalent exists. Redis propagates a command
-//! only if it had an effect, so conditions on the command as a whole can be dropped.
+//! forms are rewritten to older ones where an equivalent exists. Redis propagates a command only if
+//! it had an effect, so conditions on the command as a whole can be dropped.
 //!
 //! *Holding* an expiry time postpones it far into the future, so that only the Redis server decides
 //! when a key expires.
