@@ -168,6 +168,12 @@ fn a_lock_stays_held_across_a_move_and_its_token_keeps_rising() {
     let first = lock.token();
 
     move_lock(2);
+    // Deleting a prefix leaves locks, also if it goes through the keys of a single shard.
+    deployment.0.client("set job.log 1").expect(0);
+    for shard in [1, 2] {
+        deployment.0.client(&format!("delete --prefix job --shard {shard}")).expect(0);
+    }
+    deployment.0.client("get job.log").expect(1);
     assert_eq!(deployment.keys_at(2, 0), "job.lock\n");
     let moved_until = lock.held_until();
     while lock.held_until() == moved_until {

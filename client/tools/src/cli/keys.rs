@@ -5,9 +5,9 @@ use base::input::prefix_warning;
 use bytes::Bytes;
 use client_core::api::cluster::Cluster;
 use client_core::api::keys::SHORT_PAGE_KEYS;
-use client_core::api::transaction::Op;
+use client_core::api::transaction::{Content, Op, Output};
 use client_core::error::Error;
-use model::item::ItemType;
+use model::item::{ItemType, LOCK_SUFFIX, is_plain_key, lock_holder};
 
 use super::commands::Executor;
 use super::database::Database;
@@ -62,6 +62,27 @@ impl<'a> Keys<'a> {
     }
 }
 
+/// Returns those of `keys` that hold a [lock](model::item::ItemView::is_lock).
+async fn locks_among(
+    database: &Database,
+    keys: &[(Vec<u8>, ItemType)],
+) -> Result<Vec<Vec<u8>>, Stop> {
+    let mut locks = Vec::new();
+    for (key, item_type) in keys {
+        if *item_type == ItemType::String
+            && is_plain_key(database.number().into(), key)
+            && key.ends_with(LOCK_SUFFIX.as_bytes())
+            && let Output::Item(Some(found)) = database.run_one(Op::get(key)).await?
+            && let Content::String(value) = &found.content
+            && found.expires.is_some()
+            && lock_holder(value).is_some()
+        {
+            locks.push(key.clone());
+        }
+    }
+    Ok(locks)
+}
+
 impl Executor<'_, '_> {
     /// Prints the keys in byte order, one per line.
     pub(super) async fn list(&mut self, args: &ListArgs) -> Result<u8, Stop> {
@@ -93,7 +114,8 @@ impl Executor<'_, '_> {
         Ok(REFUSED)
     }
 
-    /// Deletes all keys that begin with `prefix`. The deletion is atomic only if `mx` can be used.
+    /// Deletes all keys that begin with `prefix`, except locks. The deletion is atomic only if `mx`
+    /// can be used.
     pub(super) async fn delete_prefix(&mut self, prefix: &[u8]) -> Result<u8, Stop> {
         self.console.warn(prefix_warning(prefix))?;
         let database = &self.database;
@@ -106,8 +128,12 @@ impl Executor<'_, '_> {
             let mut keys = Keys::begin(database, prefix).await?;
             while !keys.has_ended {
                 for part in keys.page().await?.chunks(DELETE_BATCH_SIZE) {
-                    let part = part.iter().map(|(key, _)| &key[..]);
-                    database.run_one(Op::command([&b"del"[..]].into_iter().chain(part))).await?;
+                    let locks = locks_among(database, part).await?;
+                    let others = part.iter().map(|(key, _)| key).filter(|key| !locks.contains(key));
+                    if locks.len() < part.len() {
+                        let args = [&b"del"[..]].into_iter().chain(others.map(Vec::as_slice));
+                        database.run_one(Op::command(args)).await?;
+                    }
                 }
             }
         }
