@@ -135,6 +135,11 @@ impl Balancer {
         Ok(())
     }
 
+    /// Returns the number of serving hosts that `shard` has last reported.
+    pub fn live_hosts_of(&self, shard: ShardId) -> usize {
+        self.shard_tracker.reports.get(&shard).map_or(0, |(_, report)| report.live_hosts)
+    }
+
     /// Returns the UDP addresses to dial for `shard`, in order, and its DNS names. The shard's
     /// master comes after its other hosts, because a link to another host survives the master's
     /// failure and can report it immediately.

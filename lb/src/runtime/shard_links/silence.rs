@@ -1,5 +1,4 @@
-//! Closes a link whose host has stopped replying, if another address of the shard is known. The
-//! host at that address may be down too.
+//! Closes a link whose host has stopped replying, if the shard has reported another live host.
 //!
 //! QUIC closes such a link only after a second, and by then clients such as Rails's cache have
 //! timed out. Leaving a host that was merely slow is safe, because the batches in flight are
@@ -38,7 +37,7 @@ pub(super) async fn leave_if_silent(port: &ClientPort, shard: ShardId, link: &Li
     loop {
         if silence.check(link.traffic(), link.path().round_trip)
             && port.shard_routers.waiting_for(shard) > Some(0)
-            && locked(&port.balancer).shard_addresses(shard).0.len() > 1
+            && locked(&port.balancer).live_hosts_of(shard) > 1
         {
             return link.close("the peer has stopped answering");
         }
