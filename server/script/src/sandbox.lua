@@ -176,6 +176,9 @@ function table.foreachi(t, visit) return foreachi(t, hooked(visit)) end
 
 -- Patterns. `next_match` returns the first and last position of a match, then its captures.
 
+-- With an environment of its own, an iterator counts as a library's state. See `library_state.lua`.
+local setfenv, iterator_environment = setfenv, {}
+
 function string.gmatch(text, pattern)
   text, pattern = helpers.gmatch(text, pattern)
   local position = 1
@@ -184,7 +187,8 @@ function string.gmatch(text, pattern)
     position = last < first and first + 1 or last + 1
     return ...
   end
-  return function() return advance(next_match(text, pattern, position, false)) end
+  local function iterator() return advance(next_match(text, pattern, position, false)) end
+  return setfenv(iterator, iterator_environment)
 end
 
 local function replace(with, first, last, ...)

@@ -125,6 +125,7 @@ fn call_that_depends_on_library_state_fails_without_effect() {
         ("t = {}", "local was = t.x setmetatable(t, {__index = {x = 1}}) return was"),
         ("add", "if not add then local n = 0 add = function() n = n + 1 end end add()"),
         ("limit = 10", "limit = tonumber(args[1]) return 'OK'"),
+        ("words = ('a b c'):gmatch('%a')", "return words()"),
         ("config = {}", "config[keys[1]] = args[1]"),
     ] {
         load_with(&mut client, variables, body);
