@@ -129,7 +129,8 @@ fn newer_commands_in_an_aof_are_translated() {
         "RPUSH l a b c d e f g h; LMOVEM l k LEFT LEFT COUNT 3 BULK; \
          LMOVEM l k RIGHT LEFT EXACTLY 2 OBO; PEXPIREAT l 4102444800250; \
          LMOVEM l l RIGHT RIGHT EXACTLY 3 OBO; \
-         ZADD y 1 a 2 b 3 c 4 d 5 e 6 f; ZMOVE y z MAX; ZMOVE y z MIN COUNT 2; ZADD y 7 a; \
+         ZADD y 1 a 2 b 3 c 4 d 5 e 6 f; ZMOVE y y MIN; ZMOVEMEMBER y y MEMBERS 1 e; \
+         ZMOVE y z MAX; ZMOVE y z MIN COUNT 2; ZADD y 7 a; \
          ZMOVE y z BYSCORE (3 9 COUNT 1; ZMOVEMEMBER y z NX MEMBERS 2 a c; \
          BITCONVERT b; SETBIT b 1 1; BITROAROP OR c b b; BITCONVERT empty; \
          SADDEX s MNX MEMBERS 1 m; SPERSIST s MEMBERS 1 m; BLESS CLEAR s NO-EVICT; \

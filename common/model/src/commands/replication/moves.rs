@@ -16,6 +16,7 @@ if at > 0 then redis.call('pexpireat', KEYS[1], string.format('%.0f', at)) end";
 
 /// Takes the arguments of a `ZRANGE ... WITHSCORES` that selects the members.
 const MOVE_RANGE: &[u8] = b"\
+if KEYS[1] == KEYS[2] then return end
 local all = redis.call('zrange', KEYS[1], unpack(ARGV))
 for i = 1, #all, 2 do
   redis.call('zadd', KEYS[2], all[i + 1], all[i])
@@ -24,6 +25,7 @@ end";
 
 /// Takes `nx`, `xx` or an empty string, followed by the members.
 const MOVE_MEMBERS: &[u8] = b"\
+if KEYS[1] == KEYS[2] then return end
 for i = 2, #ARGV do
   local score = redis.call('zscore', KEYS[1], ARGV[i])
   if score and ARGV[1] ~= (redis.call('zscore', KEYS[2], ARGV[i]) and 'nx' or 'xx') then
