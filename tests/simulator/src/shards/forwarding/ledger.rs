@@ -175,7 +175,8 @@ impl Ledger {
     pub(super) fn check<'a>(&self, holder: impl Fn(&Key) -> &'a Keystore) -> Result<(), Violation> {
         let value_of = |key: &Key| {
             let item = holder(key).get_in(key.db, key.name.as_bytes());
-            item.map_or_default(|item| String::from_utf8_lossy(&item.string().full_slice()).into())
+            let bytes = item.map_or_default(|item| item.string().full_slice());
+            String::from_utf8_lossy(&bytes).into_owned()
         };
         for key in BTreeSet::from_iter(self.accesses.iter().map(|it| &it.key)) {
             self.check_log(key, &value_of(key))?;
