@@ -110,6 +110,11 @@ fn only_the_listed_databases_are_evicted() {
         assert_eq!(cache.set(&format!("item/{number}"), &value).unwrap(), "STORED");
     }
 
+    // The jobs leave no room for this value, so evicting the cache for it would be in vain.
+    let mut other = Redis::open(cluster.lb_client()).unwrap();
+    assert!(other.call(&["SET", "large", &"x".repeat(1_800_000)]).starts_with("-OOM"));
+    assert!(other.ask("DBSIZE")[1..].parse::<u64>().unwrap() > 100);
+
     // Jobs take the place of the cache, until none of it is left.
     let mut replies = (50..400).map(|number| (number, add(number)));
     let (count, refusal) = replies.find(|(_, reply)| reply != "+OK").unwrap();

@@ -139,14 +139,25 @@ impl Admission {
                 _ if !keystore.is_settled() && keystore.slots_left(WorkShare::Background) > 0 => {
                     keystore.sweep(MAX_SWEEP_SLOTS);
                 }
-                // Evict nothing for an item that is larger than the entire memory limit.
-                _ if policy.evicts() && need.item_bytes <= limit => {
+                _ if policy.evicts() && !is_hopeless(keystore, need, limit) => {
                     return self.evictions.make_space(keystore, need.key, need.growth, earlier);
                 }
                 missing => return !keystore.is_settled() && missing <= limit / OVERSHOOT_DIVISOR,
             }
         }
     }
+}
+
+/// Returns whether a write would empty the cache and still not fit, because it is larger than the
+/// entire `limit` or than what the protected databases leave of it. A small write always evicts, so
+/// that it is refused only once the cache is empty.
+fn is_hopeless(keystore: &Keystore, need: MemoryNeed<'_>, limit: u64) -> bool {
+    let growth = u64::try_from(need.growth).unwrap_or(0);
+    need.item_bytes > limit
+        || (growth > limit / LARGE_WRITE_DIVISOR
+            && !keystore.limits().databases.is_all()
+            && keystore.is_settled()
+            && keystore.protected_bytes() + growth > limit)
 }
 
 /// Returns the memory of the item at `key` before a memcached write, and an upper bound after it.
@@ -203,6 +214,9 @@ fn refuse_sessions(
 /// While the keystore is not [settled](Keystore::is_settled), stores may exceed the memory limit by
 /// one part in this many.
 const OVERSHOOT_DIVISOR: u64 = 64;
+
+/// A write counts as large if it needs more than one part in this many of the memory limit.
+const LARGE_WRITE_DIVISOR: u64 = 16;
 
 /// The memory that a write needs.
 #[derive(Clone, Copy)]

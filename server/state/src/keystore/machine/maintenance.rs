@@ -173,6 +173,12 @@ impl Keystore {
         self.eviction.can_always_evict(&self.data.keyspace)
     }
 
+    /// Returns the memory of the databases from which nothing is evicted. This includes deleted
+    /// items unless the keystore [is settled](Keystore::is_settled).
+    pub fn protected_bytes(&self) -> u64 {
+        self.eviction.protected_bytes(&self.data.keyspace)
+    }
+
     /// Returns the number of items that have been chosen for eviction but not yet removed.
     pub fn chosen_victims(&self) -> usize {
         self.eviction.chosen.len()

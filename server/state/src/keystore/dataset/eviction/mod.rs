@@ -255,10 +255,14 @@ impl Eviction {
         let KeystoreLimits { memory_bytes: Some(limit), policy, .. } = self.limits else {
             return false;
         };
+        policy.evicts() && !policy.is_volatile() && self.protected_bytes(keyspace) <= limit / 10 * 9
+    }
+
+    /// Returns the memory of the databases from which nothing is evicted.
+    pub(crate) fn protected_bytes(&self, keyspace: &Keyspace) -> u64 {
         let bytes = |id| keyspace.sums.size(id).bytes;
         let all: u64 = keyspace.sums.in_use().map(bytes).sum();
-        let protected = all - self.evictable_databases(keyspace).map(bytes).sum::<u64>();
-        policy.evicts() && !policy.is_volatile() && protected <= limit / 10 * 9
+        all - self.evictable_databases(keyspace).map(bytes).sum::<u64>()
     }
 
     /// Builds the index of the evictable databases a step further if they have few of the items, and
