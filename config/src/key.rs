@@ -140,7 +140,7 @@ pub struct Definition {
     pub is_exclusive: bool,
     /// Whether the option returns to its default when the corresponding Redis directive is removed
     /// from the configuration, as it would in Redis. Other options keep their recorded value. The
-    /// options for a password and TLS are never reset this way.
+    /// options that protect data (the password, TLS and `evict-databases`) are never reset this way.
     pub(crate) follows_redis: bool,
     /// Whether the option is internal. A hidden option is left out of the help, and cannot be set
     /// by an environment variable or in the file.

@@ -128,7 +128,7 @@ options! {
     EVICT: EvictionPolicy = parsed,
         setting(settings::EVICT, SERVER, Value("POLICY")).follows_redis();
     EVICT_DATABASES: EvictDatabases = parsed,
-        setting(settings::EVICT_DATABASES, SERVER, Value("LIST")).follows_redis();
+        setting(settings::EVICT_DATABASES, SERVER, Value("LIST"));
     NOTIFY_KEYSPACE_EVENTS: KeyspaceEvents = parsed,
         setting(settings::NOTIFY_KEYSPACE_EVENTS, SERVER, Value("CLASSES")).follows_redis();
     HISTORY_SIZE: u64 = parsed, setting(settings::HISTORY_SIZE, SERVER, Value("SIZE"));

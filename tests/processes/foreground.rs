@@ -228,7 +228,7 @@ fn redis_conf_and_later_edits_take_effect() {
     let save = |text: &str| fs::write(home.cwd().join("redis.conf"), text).unwrap();
     save(
         "maxmemory 100m\nmaxmemory-policy allkeys-lru\nnotify-keyspace-events Ex\n\
-         unixsocket redis.sock\nappendfsync no",
+         unixsocket redis.sock\nappendfsync no\nevict-databases 1",
     );
     let mut up = start(&home, "redis-server redis.conf --bind IP --requirepass se:cret", &[]);
     assert!(connect(address).ask("GET color").starts_with("-NOAUTH"));
@@ -253,6 +253,7 @@ fn redis_conf_and_later_edits_take_effect() {
         reply if reply == "[maxmemory, 0]" => Ok(()),
         reply => Err(reply),
     });
+    client.expect(&[("CONFIG GET evict-databases", "[evict-databases, 1]")]);
     assert!(!home.cwd().join("redis.sock").exists());
     up.stop(Signal::SIGTERM);
 }
