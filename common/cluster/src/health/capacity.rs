@@ -66,7 +66,7 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
     found
 }
 
-/// Checks the memory limit of a store that does not evict. A cache is expected to be full.
+/// Checks the memory limit of a store that cannot always evict. A cache is expected to be full.
 fn check_memory_limit(status: &Status) -> Option<Finding> {
     // Prefer the leader's report, because only its limit is enforced and its data is the newest.
     let said = status.leader().and_then(|leader| leader.said.as_ref());
@@ -99,7 +99,8 @@ fn check_memory_limit(status: &Status) -> Option<Finding> {
     let mebibytes = used.max(limit).div_ceil(1 << 20).saturating_mul(2);
     let advice = format!(
         "delete keys, or raise the limit if the servers have the memory: `store config set \
-         memory-limit {mebibytes}`; for a cache, set evict to lru"
+         memory-limit {mebibytes}`; for a cache, set evict to lru, and check that \
+         evict-databases includes its database"
     );
     Some(Finding::new(kind, cause, advice))
 }
