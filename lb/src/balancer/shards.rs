@@ -83,8 +83,8 @@ impl Balancer {
     ///
     /// # Errors
     /// Fails if the sender is not another shard of this deployment, has been replaced by another
-    /// cluster, is cut off from its own shard, or is suspended. If the caller opened the link, it
-    /// should then try another host.
+    /// cluster, is cut off from its own shard, or is suspended, and if a removed shard has outdated
+    /// users. If the caller opened the link, it should then try another host.
     pub fn handle_greeting(&mut self, greeting: Greeting, is_dialed: bool) -> Result<(), String> {
         let Some(layout) = self.established_layout().cloned() else {
             self.note_vacancy(greeting);
@@ -94,6 +94,14 @@ impl Balancer {
         let id = report.member.id;
         if deployment != layout.deployment || id == layout.own || report.member.hosts.is_empty() {
             return Err("the peer is not another shard of this deployment".to_owned());
+        }
+        // A removed shard no longer receives changes of the users, so it would keep forwarding the
+        // requests of a client whose password has been revoked.
+        if (layout.stage == Stage::Removed) != (report.state == ShardState::Removed) {
+            let differing = differences(&self.own_report(&layout), &report);
+            if differing.iter().any(|name| ["users", "passwords"].contains(&name.as_str())) {
+                return Err("the users have changed since the shard was removed".to_owned());
+            }
         }
         let tracker = &mut self.shard_tracker;
         let own = layout.own_member();

@@ -137,6 +137,22 @@ fn a_replaced_shard_holds_clients_until_its_layout_is_suspended() {
 }
 
 #[test]
+fn a_removed_shard_is_refused_once_its_users_or_passwords_differ() {
+    let mut shard = Shard::start(Some(&layout(1)));
+    for (state, is_refused) in [(ShardState::Serving, false), (ShardState::Removed, true)] {
+        let mut same = greeting(&layout(2));
+        same.report.state = state;
+        let (mut users, mut passwords) = (same.clone(), same.clone());
+        users.report.fingerprints.insert("users".to_owned(), 1);
+        passwords.report.optional_fingerprints.insert("passwords".to_owned(), 1);
+        for (greeting, is_refused) in [(same, false), (users, is_refused), (passwords, is_refused)]
+        {
+            assert_eq!(shard.world.balancer.handle_greeting(greeting, false).is_err(), is_refused);
+        }
+    }
+}
+
+#[test]
 fn a_cluster_that_is_greeted_in_place_of_a_shard_becomes_vacant() {
     let mut shard = Shard::start(None);
     let mut lost = layout(2);
