@@ -229,13 +229,20 @@ impl Deployment {
         let (mut heard_at, mut printed_at) = (Instant::now(), Instant::now());
         let mut printed = Vec::new();
         let mut notice = WaitNotice::new();
+        let mut was_idle = false;
         loop {
             let layouts = ids.iter().map(|id| Ok((*id, self.read(*id)?)));
             match layouts.collect::<CommandResult<Layouts>>() {
                 Ok(layouts) => {
                     let Some(busy) = layouts.values().find(|it| !it.moves.is_idle()) else {
-                        return Ok(layouts);
+                        // A whole move can fit between the reads of its target and its source, so
+                        // only the next pass is sure to show its result.
+                        if std::mem::replace(&mut was_idle, true) {
+                            return Ok(layouts);
+                        }
+                        continue;
                     };
+                    was_idle = false;
                     layouts
                         .values()
                         .try_for_each(balance::require_active)
