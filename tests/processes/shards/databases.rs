@@ -85,6 +85,7 @@ fn databases_move_and_return_when_their_shard_is_removed() {
     preview.says("Would move database 0 from shard 1 to shard 2");
     home.store("shards move --database 256 --to 2").expect(2).complains("256");
     home.store("shards move --database 3 --key a --to 2").expect(2).complains("--key");
+    home.store("shards move --to 2").expect(2).complains("--database");
     home.store("shards move --database 3 --to 7").expect(1).complains("there is no shard 7");
     home.store("shards move --database 3 --to 1").expect(0).says("Nothing needs to move");
     assert_eq!(deployment.databases(), ["0-255", "none"]);
@@ -96,10 +97,24 @@ fn databases_move_and_return_when_their_shard_is_removed() {
     home.store("status").expect(0).says("DATABASES").says("1-2,4-255");
     deployment.expect_three_databases(1);
 
+    home.store("backup backups").expect(0);
     home.store("shards remove 2").expect(0).says("Moving the databases 0,3 from shard 2");
     assert_eq!(deployment.databases(), ["0-255"]);
     deployment.expect_three_databases(1);
     deployment.expect_three_databases(2);
+    home.store("backup backups --force").expect(0);
+    assert!(!home.cwd().join("backups/shard-2.backup").exists());
+    home.store("verify backups").expect(0);
+}
+
+#[test]
+fn up_does_not_bring_back_a_shard_that_was_removed_while_it_was_stopped() {
+    let deployment = Deployment::with_three_databases();
+    let home = &deployment.0;
+    home.store("down --shard 2").expect(0);
+    home.store("shards remove 2").expect(0).says("delete that directory");
+    home.store("up --servers 1").expect(0);
+    assert_eq!(deployment.databases(), ["0-255"]);
 }
 
 #[test]

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use client_tools::values::duration;
 use host::operator::ClusterArgs;
 use model::item::{DATABASES, Db};
@@ -106,13 +106,15 @@ pub(crate) struct RemoveShardsArgs {
     store shards move --database 3 --to 2\n  \
     store shards move --key '{mail}' --to 3\n  \
     store shards move --slots 0-99,512 --to 2")]
+#[command(group = ArgGroup::new("what").args(["database", "slots", "key"]))]
+#[command(mut_group("what", |group| group.required(true).multiple(true)))]
 pub(crate) struct MoveSlotsArgs {
     /// The database to move as a whole. This can be 0 until that database is spread
     #[arg(long, value_name = "N", conflicts_with_all = ["slots", "key"])]
     #[arg(value_parser = clap::value_parser!(Db).range(0..i64::from(DATABASES)))]
     pub(crate) database: Option<Db>,
     /// The slots of database 0 to move, e.g. `0-99,512`
-    #[arg(long, value_name = "LIST", required_unless_present_any = ["key", "database"])]
+    #[arg(long, value_name = "LIST")]
     pub(crate) slots: Option<Slots>,
     /// Move the slot of this key or hash tag; can be repeated
     #[arg(long, value_name = "KEY")]

@@ -201,8 +201,13 @@ fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
     // With `store up --shards`, the data directories of the other shards (the *further shards*) are
     // inside that of the first shard, so the first shard cannot be removed while there are any.
     let data_dir = DataDir::at(cluster.data_dir.dir())?;
-    let shard_in =
-        |dir: &DataDir| deployment.shard_at(&Cluster::from_data_dir(dir).ok()?.clients().ok()?);
+    let shard_in = |dir: &DataDir| {
+        // The recorded addresses also identify a shard that is stopped.
+        let recorded = dir.load_balancers().ok()?.into_iter().map(|(_, lb)| lb.client);
+        deployment
+            .shard_at(&Vec::from_iter(recorded))
+            .or_else(|| deployment.shard_at(&Cluster::from_data_dir(dir).ok()?.clients().ok()?))
+    };
     let local = Vec::from_iter(data_dir.further_shards().map(|dir| (shard_in(&dir), dir)));
     if let Some(id) = (!local.is_empty()).then_some(&data_dir).and_then(shard_in).filter(is_leaving)
     {

@@ -78,7 +78,10 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
             })?;
             back_up(args, &file, || running_source(args, &shard_status(shard)?))
         }
-        None if status.shards.len() > 1 => shards::back_up(args, status.shards, &file),
+        // A deployment that has shrunk to one shard can go on using the directory of its backups.
+        None if status.shards.len() > 1 || (status.shards.len() == 1 && file.is_dir()) => {
+            shards::back_up(args, status.shards, &file)
+        }
         None => back_up_whole(args, &status, &file),
     }
 }
