@@ -33,6 +33,7 @@ const OPTIONS: &[(&str, &str)] = &[
     ("standby", "no"),
     ("memory-limit", "67108864b"),
     ("evict", "allkeys-lfu"),
+    ("evict-databases", "0,2-3"),
     ("notify-keyspace-events", "KEA"),
     ("history-size", "2m"),
     ("checkpoint-after", "1m"),
@@ -106,6 +107,7 @@ const DIRECTIVES: &[(&str, &str)] = &[
     ("commandlog-large-request-max-len", "32"),
     ("commandlog-reply-larger-than", "4096"),
     ("commandlog-request-larger-than", "4096"),
+    ("evict-databases", "0,2-3"),
     ("maxclients", "500"),
     ("maxmemory", "64mb"),
     ("maxmemory-clients", "25%"),
@@ -281,7 +283,8 @@ fn rollback_works_after_any_directive() {
     };
 
     let mutable = || directives::ALL.iter().filter(|row| row.is_mutable());
-    let all_used = mutable().filter(|row| row.is_used());
+    // The user removes the directives that the earlier release does not know.
+    let all_used = mutable().filter(|row| row.is_used() && row.name != "evict-databases");
     let all_used = String::from_iter(all_used.map(|row| format!("{} {}\n", row.name, sample(row))));
     for added in [&*all_used, "maxmemory-policy allkeys-lfu\n"] {
         for host in &hosts[1..] {
