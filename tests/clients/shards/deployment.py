@@ -63,7 +63,9 @@ class Deployment(contextlib.ExitStack):
         (self.path / "cluster.key").write_text(secrets.token_hex(32))
         if self.has_tls:
             request = "openssl req -x509 -newkey rsa:2048 -nodes"
-            self.run(*f"{request} -subj /CN=ca -keyout ca.key -out ca".split())
+            # From version 3.13 on, Python refuses a CA without this extension.
+            usage = "-addext keyUsage=critical,keyCertSign,cRLSign"
+            self.run(*f"{request} -subj /CN=ca -keyout ca.key -out ca {usage}".split())
             names = ",".join(f"IP:{ip}" for ip in self.ips)
             leaf = "-subj /CN=store -keyout key -out cert -CA ca -CAkey ca.key"
             extensions = f"-addext basicConstraints=CA:FALSE -addext subjectAltName={names}"
