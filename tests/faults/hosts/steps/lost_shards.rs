@@ -112,9 +112,14 @@ fn restore(run: &mut Run) {
         shell(&run.site.hosts[voters[0]].volume.path, "rm -rf all");
         run.types(voters[0], "store backup all")
     });
-    stop_shard(run, 3);
     run.types(voters[0], "store restore all/shard-3.backup --dir shard-4").unwrap();
     start_shard(run, 4, &voters, "");
+    // The copy's servers choose their ports while the original still holds its own.
+    for &host in &voters {
+        let line = "find shard-4 -path '*/srv-*/settings.json' | grep .";
+        run.wait("the copy has its ports", |run| run.types(host, line));
+    }
+    stop_shard(run, 3);
     form(run, voters[0], PORT_OF_COPY, "--readmit");
 
     start_shard(run, 3, &voters, "");
