@@ -30,10 +30,17 @@ pub(crate) struct Staged {
     /// One encoded event for each step. An event gets its number only when it is pushed, so until
     /// then that field holds the step.
     steps: Vec<u8>,
-    /// The revision and size of each version that these entries have added. Until its entry commits,
-    /// a version must not push out those of committed events.
-    versions: VecDeque<(u64, usize)>,
+    /// The versions that these entries have added. Until its entry commits, a version must neither
+    /// be dropped nor push out another, because committed events need them.
+    versions: VecDeque<StagedVersion>,
     version_bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+struct StagedVersion {
+    revision: u64,
+    token: u64,
+    bytes: usize,
 }
 
 impl Staged {
@@ -41,8 +48,8 @@ impl Staged {
         self.steps.len() + self.version_bytes
     }
 
-    pub(super) fn add_version(&mut self, bytes: usize) {
-        self.versions.push_back((self.revision, bytes));
+    pub(super) fn add_version(&mut self, token: u64, bytes: usize) {
+        self.versions.push_back(StagedVersion { revision: self.revision, token, bytes });
         self.version_bytes += bytes;
     }
 
@@ -79,10 +86,11 @@ impl History {
         (self.staged.steps, self.staged.is_on) = (steps, was_on);
 
         let Staged { versions, version_bytes, .. } = &mut self.staged;
-        while let Some((_, bytes)) = versions.pop_front_if(|(revision, _)| *revision <= last) {
-            *version_bytes -= bytes;
-            let limit_bytes = usize::try_from(self.limit_bytes).unwrap_or(usize::MAX);
-            self.versions.trim(limit_bytes.saturating_add(*version_bytes));
+        let committed = versions.partition_point(|it| it.revision <= last);
+        *version_bytes -= versions.drain(..committed).map(|it| it.bytes).sum::<usize>();
+        let limit_bytes = usize::try_from(self.limit_bytes).unwrap_or(usize::MAX);
+        if committed > 0 && self.versions.bytes() > limit_bytes.saturating_add(*version_bytes) {
+            self.versions.trim_except(limit_bytes, versions.iter().map(|it| it.token));
         }
     }
 }

@@ -110,7 +110,7 @@ impl Versions {
         0
     }
 
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.copied.totals().bytes + self.shared_bytes
     }
 
@@ -170,6 +170,27 @@ impl Versions {
             copied.apply(Splice { at: 0, removed, inserted: b"" }, &mut remains);
         }
         remains
+    }
+
+    /// Like [`Versions::trim`], but neither counts nor drops the versions with the `spared` tokens.
+    /// They can be the oldest, because a version has the token of the value that was replaced.
+    pub(super) fn trim_except(&mut self, max_bytes: usize, spared: impl Iterator<Item = u64>) {
+        let (mut trees, mut copies) = (Vec::new(), Vec::new());
+        for token in spared {
+            let key = token.to_be_bytes();
+            trees.extend(self.shared.get(&key).map(|tree| (token, tree.clone())));
+            copies.extend(self.copied.search(&key).ok().map(|found| (token, found.1.to_vec())));
+            self.remove(token);
+        }
+        self.trim(max_bytes);
+        let added_bytes = self.added_bytes;
+        for (token, tree) in trees {
+            self.insert_tree(token, &tree);
+        }
+        for (token, copy) in copies {
+            self.insert(token, &[&copy]);
+        }
+        self.added_bytes = added_bytes;
     }
 
     /// Iterates over all versions as packed entries in key order, in pieces.
@@ -333,7 +354,7 @@ impl History {
             (None, Some(tree)) => self.versions.insert_tree(old.cas, tree),
         };
         if self.staged.is_on {
-            self.staged.add_version(self.versions.bytes() - bytes_before);
+            self.staged.add_version(old.cas, self.versions.bytes() - bytes_before);
         }
         let freed_bytes = if self.staged.is_on { 0 } else { self.versions.trim(max_bytes).bytes() };
         MAX_LEAF_BYTES + 2 * copied_bytes + freed_bytes / 8
@@ -457,6 +478,19 @@ mod tests {
     use collections::types::Chunks;
 
     use super::*;
+
+    #[test]
+    fn spared_versions_stay_although_they_are_the_oldest() {
+        let mut versions = Versions::default();
+        for (token, bytes) in [(1, 20_000), (2, 300), (3, 20_000), (4, 300)] {
+            versions.insert_tree(token, &Chunks::build_tree(&vec![0; bytes]));
+        }
+        versions.trim_except(0, [1, 2].into_iter());
+        assert_eq!(
+            [1, 2, 3, 4].map(|token| versions.get(token).is_some()),
+            [true, true, false, false]
+        );
+    }
 
     #[test]
     fn shared_trees_are_saved_and_dropped_in_the_order_of_their_tokens() {
