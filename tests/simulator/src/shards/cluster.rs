@@ -309,6 +309,13 @@ impl Cluster {
         Now { wall_ms: now.wall_ms + self.skew_ms, ..now }
     }
 
+    /// Returns whether a server still acts as the leader, although a later term has begun.
+    pub(super) fn has_deposed_leader(&self) -> bool {
+        let nodes = || self.servers.iter().map(|server| server.driver().node());
+        let newest = nodes().map(|node| node.term()).max();
+        nodes().any(|node| node.is_leader() && Some(node.term()) < newest)
+    }
+
     fn pick_leader(&self, rng: &mut Rng) -> Option<usize> {
         let leads = |host: &usize| self.servers[*host].driver().node().is_leader();
         let leaders = Vec::from_iter((0..self.servers.len()).filter(leads));

@@ -60,6 +60,8 @@ struct Sent {
     cluster: usize,
     /// The position of the cluster's newest layout at the time of the request.
     layout: usize,
+    /// Whether the request may have gone to a deposed leader.
+    may_be_stale: bool,
     reply: Pending,
 }
 
@@ -77,10 +79,11 @@ impl Clients {
             Command::MemcachedSet(key),
             Command::MemcachedGet(key),
         ]);
-        let layout = cluster.layouts.len() - 1;
+        let (layout, may_be_stale) = (cluster.layouts.len() - 1, cluster.has_deposed_leader());
         let reply = cluster.submit(now, command.request(), rng);
         let cluster = cluster.number;
-        self.in_flight.extend(reply.map(|reply| Sent { command, cluster, layout, reply }));
+        let sent = |reply| Sent { command, cluster, layout, may_be_stale, reply };
+        self.in_flight.extend(reply.map(sent));
     }
 
     pub(super) fn check_replies(&mut self, clusters: &[Cluster]) -> Result<(), Violation> {
@@ -90,8 +93,13 @@ impl Clients {
                 continue;
             };
             let Some(outcome) = Outcome::of(&reply) else { continue };
-            let Sent { command, cluster, layout, .. } = sent;
-            let layouts = &clusters[cluster].layouts[layout..];
+            let Sent { command, cluster, layout, may_be_stale, .. } = sent;
+            // A leader refuses a memcached write as "not executed" without asking a majority, so a
+            // deposed one can refuse it by an earlier layout.
+            let is_unconfirmed =
+                matches!(command, Command::MemcachedSet(_)) && outcome != Outcome::Served;
+            let first = if may_be_stale && is_unconfirmed { 0 } else { layout };
+            let layouts = &clusters[cluster].layouts[first..];
             let allowed = Vec::from_iter(layouts.iter().map(|it| command.outcome(it.as_deref())));
             if !allowed.contains(&outcome) {
                 return Err(Violation::new(
