@@ -186,7 +186,9 @@ impl Disaster {
     /// Repeats `store shards form --accept-loss` until no slot is missing or in transit.
     fn accept_loss(&mut self, deployment: &mut Deployment) {
         let (mut missing, mut in_transit) = (Slots::default(), Slots::default());
-        for Layout { moves, .. } in deployment.live_clusters().filter_map(|it| it.layout()) {
+        // A cluster that was removed without its knowledge is suspended, and never ends its move.
+        let layouts = deployment.live_clusters().filter_map(|it| it.layout());
+        for Layout { moves, .. } in layouts.filter(|it| it.stage != Stage::Suspended) {
             missing = &missing | &moves.missing;
             if let Some(export) = moves.handed_over() {
                 in_transit = &in_transit | &export.transfer.slots;
