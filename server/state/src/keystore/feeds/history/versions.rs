@@ -173,7 +173,8 @@ impl Versions {
     }
 
     /// Like [`Versions::trim`], but neither counts nor drops the versions with the `spared` tokens.
-    /// They can be the oldest, because a version has the token of the value that was replaced.
+    /// `trim` drops the lowest tokens first. A version is stored under the cas token of the value
+    /// that was replaced, so even one that was just added can have the lowest token.
     pub(super) fn trim_except(&mut self, max_bytes: usize, spared: impl Iterator<Item = u64>) {
         let (mut trees, mut copies) = (Vec::new(), Vec::new());
         for token in spared {
